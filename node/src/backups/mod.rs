@@ -1,8 +1,8 @@
 //! Snapshots of the whole registry on a schedule, each verified after it is written.
 //!
 //! A file appears under its name only when it is complete, synced and read back, and a majority has confirmed its
-//! state. The node keeps the newest ones of its
-//! own and touches no others, so that several nodes of a cluster can share a directory. The work is spread over time, so
+//! state. The node keeps the newest ones of its own
+//! and touches no others, so that several nodes of a cluster can share a directory. The work is spread over time, so
 //! that lookups hardly notice it. Failures and overdue snapshots are alarms, and the next attempt comes soon.
 //!
 //! This file has the schedule and the alarms. `folder` has the files, `retention` decides which of them stay, and `loss`
@@ -42,7 +42,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The longest time until the next attempt after a failure.
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(300);
-/// The time until the next attempt of a node without a majority, whose alarm must not outlast the outage.
+/// The time until the next attempt of a node without a majority.
 const UNCONFIRMED_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest random delay before the first snapshot of a process: nodes are often started together.
 const JITTER_MAX: Duration = Duration::from_secs(10);
@@ -73,10 +73,7 @@ enum BackupError {
         dir.display()
     )]
     Taken { dir: PathBuf, node_id: u64 },
-    #[error(
-        "no majority confirms that this node is up to date; see nsctl cluster health, or save its own copy with \
-         nsctl snapshot save --stale"
-    )]
+    #[error("no majority confirms that this node is up to date")]
     Unconfirmed,
     #[error("the registry is empty, and its snapshot would pass for the newest backup")]
     Empty,
@@ -378,8 +375,8 @@ impl Backups {
                 None
             }
             Err(BackupError::Stopped) => return false,
-            // The alarm about the loss says so.
-            Err(BackupError::Empty) => None,
+            // The alarm about the loss says so, or the cluster's health names the reason for the missing majority.
+            Err(BackupError::Empty | BackupError::Unconfirmed) => None,
             Err(error) => Some(error.to_string()),
         };
         if let Some(reason) = &failure

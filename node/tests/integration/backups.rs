@@ -193,9 +193,10 @@ fn a_node_without_a_majority_saves_no_snapshot() {
     until("a first snapshot", || !snapshots(folder.path()).is_empty());
     cluster.client(1).register("a", &entry("a")).unwrap();
     cluster.take(2).kill();
-    until("an alarm in place of a snapshot", || {
-        let health = cluster.ask(1, "health", vec![]).unwrap();
-        format!("{health:?}").contains("no majority confirms")
+    until("the snapshot is overdue", || {
+        let health = format!("{:?}", cluster.ask(1, "health", vec![]).unwrap());
+        assert!(!health.contains("could be saved"), "{health}");
+        health.contains("one is due every")
     });
     for path in snapshots(folder.path()) {
         let bytes = std::fs::read(&path).unwrap();
