@@ -1,9 +1,9 @@
 //! Snapshots of the whole registry on a schedule, each verified after it is written.
 //!
-//! A file appears under its name only when it is complete, synced and read back, and a majority has confirmed its
-//! state. The node keeps the newest ones of its own
-//! and touches no others, so that several nodes of a cluster can share a directory. The work is spread over time, so
-//! that lookups hardly notice it. Failures and overdue snapshots are alarms, and the next attempt comes soon.
+//! A file appears under its name only when it is complete, synced and read back, and a majority has confirmed its state.
+//! The node keeps the newest ones of its own and touches no others, so that several nodes of a cluster can share a
+//! directory. The work is spread over time, so that lookups hardly notice it. Failures and overdue snapshots are alarms,
+//! and the next attempt comes soon.
 //!
 //! This file has the schedule and the alarms. `folder` has the files, `retention` decides which of them stay, and `loss`
 //! notices a registry that has begun without the names of its predecessor.
