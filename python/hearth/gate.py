@@ -120,10 +120,9 @@ class Gate:
             for connection in self._all_connections():
                 shut_down(connection.sock)
 
-    def await_calls(self) -> None:
-        """Waits until no call is running, but at most for the ttl."""
-        deadline = time.monotonic() + self._ttl
-        while self._is_in_use() and time.monotonic() < deadline:
+    def await_calls(self, goes_on: Callable[[], bool]) -> None:
+        """Waits until no call is running, or until ``goes_on`` returns false."""
+        while self._is_in_use() and goes_on():
             time.sleep(_TICK)
 
     def _all_connections(self) -> list[Any]:

@@ -149,6 +149,10 @@ class Election(_Holder, Term):
         claim.start(lambda: _watch_elected(claim, record, changes, lost))
         return record
 
+    def _has_lease(self) -> bool:
+        """Returns true while its lease keeps the next holder back, which can be longer than its term."""
+        return self._claim is not None and self._claim.lease is not None and platform.now() < self._claim.valid_until
+
     def _release(self) -> None:
         if hasattr(self, "lost"):
             self.lost.set()

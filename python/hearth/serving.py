@@ -60,8 +60,8 @@ def serve(
         metadata: Tags for all names.
         unique: Each name is a prefix, and gets 16 random digits: a pool, which clients find by its tag.
         standby: Waits for its one name as :func:`hearth.elect` does, and serves only while it holds it. After a loss it
-            begins no call, closes every connection and waits again; the next holder waits for a running call, up to
-            ``ttl``.
+            begins no call, closes every connection and waits again; the next holder waits for a running call, as long
+            as this program can renew its lease.
         host: Where it listens. By default ``PYRO_HOST``, or else the address by which this machine reaches the name
             server's voters; the daemon moves if that address changes. With TLS, it publishes a name of this machine
             that the certificate covers, and raises ``DaemonError`` if there is none.
@@ -214,7 +214,7 @@ class _Station:
                         if not self._is_closed.is_set():
                             log.warning("lost %s: closed all connections, and standing by", term.name)
                             # The end of the block lets the next holder start.
-                            self.gate.await_calls()
+                            self.gate.await_calls(term._has_lease)
             except Exception as error:
                 self._error = error
 
