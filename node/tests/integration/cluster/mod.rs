@@ -189,6 +189,11 @@ fn an_emptied_sole_founder_founds_no_second_registry() {
         assert!(!answer.contains("already a voter"), "{answer}");
         answer.contains(&way_out)
     });
+    until("the health status names the way out", || {
+        let health = ask(&founder, "health", vec![]).unwrap();
+        format!("{:?}", item(&health, "alarms"))
+            .contains("--peer-addr in place of --initial-cluster")
+    });
     founder.stop();
     let founder = Server::run(node("founder", &continuing));
     until("the second node votes", || {

@@ -181,15 +181,8 @@ fn notes(status: &ClusterStatus) -> Vec<String> {
             notes.push(format!("{}: {alarm}", label(member)));
         }
         if member.promotes_itself && !member.voter {
-            let voters = status.members.iter().filter(|it| it.voter);
-            let condition = match voters.count() {
-                1 => {
-                    ", and the only voter runs on RocksDB and without --initial-cluster; restart it with --peer-addr in place of that option"
-                }
-                _ => "",
-            };
             notes.push(format!(
-                "{} becomes a voter when it has caught up{condition}",
+                "{} becomes a voter when it has caught up",
                 label(member)
             ));
         }

@@ -263,6 +263,12 @@ impl Survey {
                     "{node} does not report its access rules, TLS and keys: it is starting, or runs a version before 0.4.0"
                 );
                 findings.add(Kind::Settings, id, Warning, text);
+            } else if member.promotes_itself && !member.voter && self.voters().count() == 1 {
+                let text = format!(
+                    "{node} has no vote yet. If that lasts, restart the only voter on RocksDB, and with --peer-addr in place \
+                     of --initial-cluster"
+                );
+                findings.add(Kind::Other, id, Warning, text);
             }
         } else if has_majority && !conditions.needs_repair() {
             // A member that needs a repair is left out, because its own alarm names the fault.
