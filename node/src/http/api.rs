@@ -1,6 +1,5 @@
 //! The names and the cluster as JSON: `/api/v1/names`, `/api/v1/names/{name}`, `/api/v1/unique-names` and `/api/v1/cluster`.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -315,8 +314,7 @@ async fn register(
 ) -> Result<Response<Body>, Problem> {
     // The answer repeats the body.
     let memory = server.reserve(caller.peer(), body_len)?;
-    let service = Arc::clone(&server.service);
-    let registering = async move { service.register(&caller, new).await };
+    let registering = server.service.register(&caller, new);
     let record = server.carry_out(registering).await?;
     let status = if record.created == record.revision {
         StatusCode::CREATED
@@ -339,12 +337,8 @@ pub(super) async fn delete_name(
     let name = query::name(uri.path())?;
     Parameters::parse(uri.query(), &[])?;
     let condition = Conditions::of(&headers)?.terms(server.service.revisions());
-    let (service, own) = (Arc::clone(&server.service), name.clone());
-    let removing = async move {
-        service
-            .change(&caller, Change::Remove(own, condition))
-            .await
-    };
+    let removal = Change::Remove(name.clone(), condition);
+    let removing = server.service.change(&caller, removal);
     if server.carry_out(removing).await? == Changed::Removed(0) {
         return Err(ServiceError::UnknownName(name).into());
     }

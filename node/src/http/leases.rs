@@ -1,7 +1,5 @@
 //! Leases as JSON: `/api/v1/leases` and the paths below it.
 
-use std::sync::Arc;
-
 use axum::body::Body;
 use axum::http::{HeaderMap, Response, StatusCode, Uri, header};
 use serde::{Deserialize, Serialize};
@@ -66,9 +64,9 @@ pub(super) async fn grant_lease(
 ) -> Result<Response<Body>, Problem> {
     Parameters::parse(uri.query(), &[])?;
     body::check_type(&headers)?;
-    let (service, peer) = (Arc::clone(&server.service), caller.peer());
+    let peer = caller.peer();
     let LeaseRequest { seconds } = body::parse("lease", &body::read(&server, peer, body).await?)?;
-    let granting = async move { service.grant_lease(&caller, seconds).await };
+    let granting = server.service.grant_lease(&caller, seconds);
     let lease = server.carry_out(granting).await?;
     let mut response = server.json(peer, StatusCode::CREATED, &lease)?;
     let location = format!("/api/v1/leases/{}", lease.id).try_into();
@@ -100,14 +98,10 @@ pub(super) async fn revoke_lease(
     uri: Uri,
 ) -> Result<Response<Body>, Problem> {
     Parameters::parse(uri.query(), &[])?;
-    let (service, peer) = (Arc::clone(&server.service), caller.peer());
-    let revoking = async move {
-        service
-            .revoke_lease(&caller, query::lease(uri.path()), false)
-            .await
-    };
+    let lease = query::lease(uri.path());
+    let revoking = server.service.revoke_lease(&caller, lease, false);
     let removed = server.carry_out(revoking).await?;
-    server.json(peer, StatusCode::OK, &Revocation { removed })
+    server.json(caller.peer(), StatusCode::OK, &Revocation { removed })
 }
 
 /// Gives a lease its full time again
