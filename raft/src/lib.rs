@@ -50,7 +50,7 @@ pub use replica::{FailedWriteCounts, Replica, ReplicaMetrics, Status};
 pub use rpc::handshake::fuzz::handshake_with;
 pub use rpc::server::peer_connection_count_max;
 pub use rpc::socket::{
-    Connection, Listener, Pending, Reader, Sockets, Writer, connect, listen, resolve,
+    Connection, Listener, Pending, Reader, Sockets, Tcp, Writer, connect, listen, resolve,
 };
 pub use status::{
     ClusterChange, ClusterError, ClusterReply, ClusterStatus, MemberInfo, MemberStatus, NodeReport,

@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use hearth_net::{Listeners, host_of};
-use hearth_raft::{Connection, Listener, Pending, Reader, Sockets, Writer, connect};
+use hearth_raft::{Connection, Listener, Pending, Reader, Sockets, Tcp, Writer, connect};
 use hearth_tls::rustls::{AlertDescription, Error as TlsError};
 use hearth_tls::{ClientStream, Mode, Refusal};
 use parking_lot::Mutex;
@@ -73,7 +73,7 @@ impl Sockets for PlainSockets {
     }
 
     fn connect<'a>(&'a self, addr: &'a str) -> Pending<'a, io::Result<Connection>> {
-        self.connect_within(addr, Duration::MAX)
+        Tcp.connect(addr)
     }
 
     fn connect_within<'a>(
@@ -81,10 +81,7 @@ impl Sockets for PlainSockets {
         addr: &'a str,
         timeout: Duration,
     ) -> Pending<'a, io::Result<Connection>> {
-        Box::pin(async move {
-            let (reader, writer) = connect(addr, timeout).await?.into_split();
-            Ok(join::<Reader, Writer>(Box::new(reader), Box::new(writer)))
-        })
+        Tcp.connect_within(addr, timeout)
     }
 }
 

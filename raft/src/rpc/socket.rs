@@ -62,7 +62,7 @@ pub type Writer = Box<dyn AsyncWrite + Send + Sync + Unpin>;
 
 /// The operating system's TCP.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Tcp;
+pub struct Tcp;
 
 impl Sockets for Tcp {
     fn listen<'a>(&'a self, addr: &'a str) -> Pending<'a, io::Result<Box<dyn Listener>>> {
