@@ -20,7 +20,8 @@ pub(super) fn report(sources: &Sources) -> String {
             (None, None) => continue,
         };
         let line = if row.is_secret {
-            format!("# {} = (hidden)", row.name)
+            let value = if text.is_empty() { "empty" } else { "hidden" };
+            format!("# {} = ({value})", row.name)
         } else {
             // The paths of the file are absolute by now, and those of the command line must keep their meaning.
             let comment = if [CONFIG.row.name, PATHS_RELATIVE_TO.row.name].contains(&row.name) {

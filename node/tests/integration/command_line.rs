@@ -127,6 +127,12 @@ fn the_settings_in_force_are_printed_with_their_origin() {
     );
     assert!(text.contains("# warning: PYRO_THREADPOOL_SIZE"), "{text}");
 
+    // An empty key is no key, and must not look like one.
+    std::fs::write(&file, "key = ''\n").unwrap();
+    let output = hearthd(&["--check-config", "--config", path]).output();
+    let keyless = String::from_utf8(output.unwrap().stdout).unwrap();
+    assert!(keyless.contains("# key = (empty)"), "{keyless}");
+
     // The output is a file with the same settings.
     std::fs::write(&file, &text).unwrap();
     let values = |text: &str| -> Vec<String> {
