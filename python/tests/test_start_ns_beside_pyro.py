@@ -99,7 +99,7 @@ STARTS = {
     "host=''": None,
     "host='0.0.0.0', enableBroadcast=0": None,
     "host='::1', enableBroadcast=False": None,
-    "host='::'": ("an IPv6 host", "[::]:9091 [::]:9090", "None"),
+    "host='::'": ("an IPv6 host", "[::]:9091 [::]:9090", "0.0.0.0:9091 [::]:9090"),
     "host=HOST, bchost=HOST, bcport=4001": None,
     "host=HOST, bchost=''": None,
     "nathost='gate', natport=0": None,
