@@ -195,7 +195,8 @@ def elect(
     thread calls ``close()``. ``ns`` is as for :func:`hearth.wait_for`.
 
     It also waits until the last holder must have stopped, if that has lost the name without giving it up. After a
-    restore, or the start of a name server without RocksDB, that takes ``ttl`` seconds, so give all contenders the same.
+    restore, or the start of a name server without RocksDB or with a new directory, that takes ``ttl`` seconds, so give
+    all contenders the same.
 
     The program must stop acting as the holder once its :class:`Term` is lost. To compete again, it leaves the block and
     calls ``elect`` again. Leaving ``requestLoop`` closes no connection, so a server should use :func:`hearth.serve`

@@ -12,6 +12,7 @@ import subprocess
 import sys
 import threading
 import time
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Callable, Iterator
 
@@ -109,6 +110,14 @@ def single_node(*options: str, **environment: str) -> Iterator[hearth.Server]:
         yield server
     finally:
         server.kill()
+
+
+def used_store(path: Path) -> str:
+    """Returns the storage of a directory that a server has used. Unlike a new one, it grants locks at once."""
+    server = hearth.Server(["-n", "127.0.0.1", "-p", "0", "-x", "-s", f"rocksdb:{path}"])
+    server.start()
+    server.stop()
+    return f"rocksdb:{path}"
 
 
 @contextlib.contextmanager

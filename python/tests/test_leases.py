@@ -32,6 +32,7 @@ from faults import (
     killed,
     single_node,
     stock_proxy,
+    used_store,
 )
 from processes import needs, press_ctrl_c
 from test_start_ns import wait_until
@@ -239,12 +240,12 @@ def test_a_term_counts_from_the_sending_of_a_renewal(hearth_ns: hearth.Server, m
 
 def test_a_new_registry_ends_the_term_and_has_greater_tokens(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", LONG)
-    with single_node("-s", f"rocksdb:{tmp_path}/data") as node, contextlib.ExitStack() as stack:
+    with single_node("-s", used_store(tmp_path / "data")) as node, contextlib.ExitStack() as stack:
         terms = [stack.enter_context(hearth.elect("0", URI, LONG, node.location))]
         for _ in range(3):
             with killed(node):
                 shutil.rmtree(tmp_path / "data")
-                block = hearth.elect(str(len(terms)), URI, LONG, node.location)
+                block = hearth.elect(str(len(terms)), URI, 2, node.location)
                 standby = Background(functools.partial(stack.enter_context, block))
             terms.append(standby.result())
             assert terms[-2].lost.wait(PATIENCE) and terms[-1].token > terms[-2].token
@@ -252,7 +253,7 @@ def test_a_new_registry_ends_the_term_and_has_greater_tokens(monkeypatch: pytest
 
 def test_a_restore_ends_the_term_and_has_greater_tokens(tmp_path: Path) -> None:
     snapshot, data = str(tmp_path / "names.snap"), tmp_path / "data"
-    with single_node("-s", f"rocksdb:{data}") as node, hearth.elect("a", URI, 2, node.location) as first:
+    with single_node("-s", used_store(data)) as node, hearth.elect("a", URI, 2, node.location) as first:
         save = [hearth.program("nsctl"), "-n", node.host, "-p", str(node.port), "snapshot", "save", snapshot]
         subprocess.run(save, check=True)
         with hearth.elect("b", URI, LONG, node.location) as later:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from differences import compare
-from faults import PATIENCE, hung, single_node
+from faults import PATIENCE, hung, single_node, used_store
 from lab.isolation import run_script
 from prerequisites import ROOT
 from test_lock import runs
@@ -213,7 +213,7 @@ echo 1000 > /proc/sys/kernel/ns_last_pid
 
 def with_own_processes(script, folder, **variables):
     path = os.pathsep.join([os.path.dirname(hearth.program("nsctl")), os.environ["PATH"]])
-    start = "hearthd -s rocksdb:data &> log & until nsctl ping &> /dev/null; do sleep 0.1; done"
+    start = f"hearthd -s {used_store(folder / 'data')} &> log & until nsctl ping &> /dev/null; do sleep 0.1; done"
     done = run_script(f"{start}\n{script}", folder, PATH=path, PYTHON=sys.executable, **variables)
     assert "still running" not in done.stderr
     return done.stdout
@@ -433,7 +433,7 @@ def test_a_lost_message_neither_ends_a_job_that_saves_nor_keeps_it_alive(hearth_
 
 def test_a_lost_message_about_an_outage_does_not_end_the_job(tmp_path, unwritable):
     place = Place("nsctl", tmp_path)
-    with single_node("-s", f"rocksdb:{tmp_path}/names") as node:
+    with single_node("-s", used_store(tmp_path / "names")) as node:
         program, *words = place.words()
         wrapper = place.popen([program, "-v", "--endpoints", node.location, *words, "./work"], stderr=unwritable)
         place.await_work()

@@ -31,6 +31,7 @@ from faults import (
     reserved_port,
     single_node,
     stock_proxy,
+    used_store,
 )
 from processes import needs
 from test_start_ns import wait_until
@@ -111,9 +112,10 @@ def test_a_holder_without_its_name_keeps_the_lock_beyond_its_ttl(hearth_ns: hear
     hold_once("elect", hearth_ns)
 
 
-def test_a_learner_keeps_locks_back_after_the_start_of_a_voter_in_memory() -> None:
+@pytest.mark.parametrize("is_on_disk", [False, True])
+def test_a_learner_keeps_locks_back_after_a_start_of_its_voter_without_leases(is_on_disk: bool, tmp_path: Path) -> None:
     peers = [f"127.0.0.1:{reserved_port()}" for _ in range(2)]
-    voter = single_node("--initial-cluster", f"1={peers[0]}")
+    voter = single_node("--initial-cluster", f"1={peers[0]}", "-s", f"rocksdb:{tmp_path}" if is_on_disk else "memory")
     with voter, single_node("--peer-addr", peers[1], "--join", peers[0], "--learner") as learner:
         assert_kept_back(learner, "the start of the name server")
 
@@ -287,8 +289,10 @@ def test_contenders_that_begin_together_at_several_nodes_take_turns(cluster: hea
 
 
 @both_kinds
-@pytest.mark.parametrize("storage", ["memory", *(pytest.param(it, marks=pytest.mark.slow) for it in ("sql", "dbm"))])
-def test_a_newcomer_waits_for_its_ttl_after_a_start_without_rocksdb(kind: str, storage: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "storage", ["memory", "rocksdb", *(pytest.param(it, marks=pytest.mark.slow) for it in ("sql", "dbm"))]
+)
+def test_a_newcomer_waits_for_its_ttl_after_a_start_without_leases(kind: str, storage: str, tmp_path: Path) -> None:
     began = time.monotonic()
     with single_node("-s", storage if storage == "memory" else f"{storage}:{tmp_path}/names") as node:
         hold_once(kind, node, 2)
@@ -322,8 +326,8 @@ def test_after_a_restart_the_contenders_say_why_they_wait(
         calls.register("a", "PYRONAME:nsctl-lock.beta.7", lease=calls.grant_lease(LONG), if_revision="0.0")
 
 
-def test_a_registry_with_rocksdb_waits_neither_when_it_is_new_nor_after_a_restart(tmp_path: Path) -> None:
-    with single_node("-s", f"rocksdb:{tmp_path}/data") as node:
+def test_a_registry_with_rocksdb_does_not_wait_after_a_restart(tmp_path: Path) -> None:
+    with single_node("-s", used_store(tmp_path)) as node:
         for _ in range(2):
             hearth.elect("a", URI, LONG, client(node), timeout=PATIENCE).start().close()
             with killed(node):

@@ -21,6 +21,7 @@ from faults import (
     proxy_for,
     single_node,
     stock_proxy,
+    used_store,
 )
 from processes import needs
 from test_members import learned
@@ -99,7 +100,7 @@ def test_after_a_restart_in_memory_a_standby_lets_the_last_lease_run_out(hearth_
 @pytest.mark.parametrize("options", [[], ["--no-learn"]], ids=["learning", "alone"])
 @pytest.mark.parametrize("kind", [pytest.param("lock", marks=needs("nsctl lock")), "elect"])
 def test_a_standby_does_not_wander_into_a_stray_server(monkeypatch, programs, tmp_path, kind, options):
-    with single_node("-s", f"rocksdb:{tmp_path}/data") as real, single_node() as stray, Tap(stray) as tap:
+    with single_node("-s", used_store(tmp_path / "data")) as real, single_node() as stray, Tap(stray) as tap:
         hearth.connect(real).register("a", URI)
         with broadcasts(monkeypatch, real.location) as answer:
             programs.append(standby(kind, *options))

@@ -176,7 +176,7 @@ impl StorageLocation {
     }
 
     /// Returns the path at which a start would create a new store. `None` if there is one, or if it needs no path.
-    pub(crate) fn new_path(&self) -> Option<&Path> {
+    pub fn new_path(&self) -> Option<&Path> {
         let (path, is_there) = match self {
             Self::Rocks(dir) => (dir, dir.join("FORMAT").exists()),
             Self::Sql(file) => (file, file.exists()),

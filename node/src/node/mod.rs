@@ -34,6 +34,7 @@ use crate::network::whereabouts::Whereabouts;
 use crate::pyro::{Front, serve_as};
 use crate::service::audit::Audit;
 use crate::service::cluster::protections::DoorKeeper;
+use crate::service::leases::LeaseLoss;
 use crate::service::{Directions, Service};
 use crate::settings::paths::create_parents;
 
@@ -123,6 +124,7 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
     let is_new_address = matches!(config.listen.bind, Bind::Tcp { port: 0, .. })
         && config.listen.nat.is_none()
         && responder.is_none();
+    let is_new_store = config.storage.location.new_path().is_some();
     HttpServer::open(http, &config, &bound).await?;
     let http_address = http.as_ref().map(HttpServer::address);
     let nat_location = config
@@ -216,8 +218,12 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         StorageLocation::Rocks(data_dir) => Some(data_dir.clone()),
         _ => None,
     };
-    if data_dir.is_none() && !is_new_address {
-        front.service().note_forgotten_leases();
+    let loss = match data_dir {
+        None => Some(LeaseLoss::Storage),
+        Some(_) => is_new_store.then_some(LeaseLoss::NewDirectory),
+    };
+    if let Some(loss) = loss.filter(|_| !is_new_address) {
+        front.service().note_forgotten_leases(loss);
     }
     let is_direct = |it: &SocketAddr| config.listen.nat.is_none() && !it.ip().is_loopback();
     let client_port = bound.address.filter(is_direct);

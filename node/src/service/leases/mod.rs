@@ -18,6 +18,7 @@ use utoipa::ToSchema;
 
 pub(super) use self::rights::Use;
 pub(super) use self::standbys::Reservations;
+pub(crate) use self::start::LeaseLoss;
 pub(super) use self::start::Start;
 use super::audit::audited::Audited;
 use super::{

@@ -1,10 +1,10 @@
 //! Keeps locks back while a holder from before the registry may still run.
 //!
-//! A registry knows nothing of the locks of its predecessor, after a restart without RocksDB, a restore or a recovery. Their
-//! holders can no longer renew their leases, and so stop within their time. That time is lost too, so the contender's
-//! own stands for it.
+//! A registry knows nothing of the locks of its predecessor, after a start without RocksDB or with a new data directory, a
+//! restore or a recovery. Their holders can no longer renew their leases, and so stop within their time. That time is lost too,
+//! so the contender's own stands for it.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -23,24 +23,32 @@ const VOTER_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(in crate::service) struct Start {
     at: Instant,
-    /// True if clients may have had leases at this address, which the storage has not kept.
-    may_have_forgotten: AtomicBool,
+    /// Set if clients may have had leases at this address, which the storage has not kept.
+    loss: OnceLock<LeaseLoss>,
+}
+
+/// The reason why a node starts without leases.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum LeaseLoss {
+    /// Its kind of storage keeps none.
+    Storage,
+    /// Its data directory is new, as in a container without a named volume.
+    NewDirectory,
 }
 
 impl Default for Start {
     fn default() -> Self {
         Self {
             at: Instant::now(),
-            may_have_forgotten: AtomicBool::new(false),
+            loss: OnceLock::new(),
         }
     }
 }
 
 impl Service {
     /// Records that clients may have had leases at this address, which the storage has not kept.
-    pub(crate) fn note_forgotten_leases(&self) {
-        let start = &self.hub.start;
-        start.may_have_forgotten.store(true, Ordering::Relaxed);
+    pub(crate) fn note_forgotten_leases(&self, loss: LeaseLoss) {
+        let _ = self.hub.start.loss.set(loss);
     }
 
     /// Checks that leases of this duration from before the registry have run out.
@@ -52,35 +60,35 @@ impl Service {
         if start.at.elapsed() >= lasts {
             return Ok(());
         }
-        let may_have_forgotten = if self.votes() {
-            start.may_have_forgotten.load(Ordering::Relaxed)
-        } else {
-            // A learner has its leases from the cluster.
-            self.has_voter_in_memory().await && !self.has_run_for(lasts).await
-        };
-        let (event, advice) = if may_have_forgotten {
-            let advice = "; with `-s rocksdb:DIR` it remembers its holders instead";
-            ("the start of the name server", advice)
-        } else if self.replica.has_predecessor() && !self.has_run_for(lasts).await {
-            ("a restore or a recovery of the name server", "")
-        } else {
-            return Ok(());
+        // One of several voters that starts empty gets its leases from the others, and so does a learner.
+        let has_one_voter = self.voters().len() == 1;
+        let (event, advice) = match start.loss.get().filter(|_| has_one_voter && self.votes()) {
+            Some(LeaseLoss::Storage) => (
+                "the start of the name server",
+                "; with `-s rocksdb:DIR` it remembers its holders instead",
+            ),
+            Some(LeaseLoss::NewDirectory) => {
+                ("the start of the name server with a new directory", "")
+            }
+            None => {
+                let event = if self.replica.has_predecessor() {
+                    "a restore or a recovery of the name server"
+                } else if has_one_voter && !self.votes() {
+                    "the start of the name server"
+                } else {
+                    return Ok(());
+                };
+                if self.has_run_for(lasts).await {
+                    return Ok(());
+                }
+                (event, "")
+            }
         };
         Err(ServiceError::Held(format!(
             "a holder from before {event} may still run, so the lock is not free until its ttl of {} s has passed \
              since{advice}",
             lasts.as_secs_f64()
         )))
-    }
-
-    /// Returns true unless the voters are known to have disks. One in memory is always the only voter.
-    async fn has_voter_in_memory(&self) -> bool {
-        let [voter] = &self.voters()[..] else {
-            return false;
-        };
-        let report = self.replica.member_report(voter.id, VOTER_TIMEOUT).await;
-        // Only nodes with a disk report free space.
-        report.is_none_or(|report| report.disk_free.is_none())
     }
 
     /// Returns true if a voter had this registry so long ago, as after a later restart, or beside a node that has joined.

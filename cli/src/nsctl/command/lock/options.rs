@@ -20,7 +20,7 @@ the last has exited. If the lease cannot be renewed, or nsctl is killed, they ge
 the lease can expire. The same happens to what a command leaves behind when it exits by itself.
 
 The next holder starts once the last one has stopped, also if its name was removed. After a restore, or the start of a name \
-server without RocksDB, that takes one --ttl.
+server without RocksDB or with a new directory, that takes one --ttl.
 
 The exit code is the command's, 4 if --no-wait finds that the name is not free, 5 if the name was lost, or 124 if --timeout has passed \
 before the name was free.";
