@@ -57,7 +57,7 @@ use crate::config::{Bind, NodeConfig};
 use crate::credentials::tokens::Tokens;
 use crate::error::NodeError;
 use crate::network::http_names::HttpNames;
-use crate::network::listen::{self, Addresses, Bound};
+use crate::network::listen::{self, Addresses, Bound, floating};
 use crate::process::open_files;
 use crate::service::{Gate, Peer, Place, Service, Shares};
 
@@ -118,6 +118,7 @@ impl HttpServer {
         let Some(wanted) = &config.http.bind else {
             return Ok(());
         };
+        let has_own_host = wanted.host.is_some();
         let host = match (&wanted.host, &config.listen.bind) {
             (Some(host), _) | (None, Bind::Tcp { host, .. }) => host,
             (None, Bind::Unix(_)) => return Err(NodeError::HttpHost { port: wanted.port }),
@@ -152,11 +153,20 @@ impl HttpServer {
             None => Tokens::default(),
         };
         config.provenance.set_tokens(tokens.valid());
-        let (sockets, address) = listen::bind_resolved(&wanted, &config.listen, OPTION)?;
+        let (mut sockets, address) = listen::bind_resolved(&wanted, &config.listen, OPTION)?;
         // The system does not object, because the name server does not listen yet.
         if bound.overlaps(address) {
             let (address, option) = (address.to_string(), OPTION);
             return Err(NodeError::InUse { address, option });
+        }
+        if !has_own_host {
+            let port = address.port();
+            sockets.extend(floating::bind_other_port(
+                &config.listen,
+                bound,
+                port,
+                OPTION,
+            )?);
         }
         let listeners = listen::listen(sockets, OPTION)?;
         let tls = config.clients.tls.clone();

@@ -39,6 +39,28 @@ pub(crate) fn bind(config: &ListenConfig, bound: &Bound) -> Result<Sockets, Node
     done.map_err(|source| listen_error(address.to_string(), OPTION, source))
 }
 
+/// Binds the floating address for another `port` of a node whose host is that of `bound`. Returns no socket if that host covers
+/// the address, or is only this machine.
+///
+/// # Errors
+/// [`NodeError`] with `option` if the address cannot be bound.
+pub(crate) fn bind_other_port(
+    config: &ListenConfig,
+    bound: &Bound,
+    port: u16,
+    option: &'static str,
+) -> Result<Sockets, NodeError> {
+    let is_in_network = bound.ips.iter().any(|ip| !ip.is_loopback());
+    let wanted = address(config, bound).filter(|it| is_in_network && !bound.overlaps(*it));
+    let Some(address) = wanted.map(|it| SocketAddr::new(it.ip(), port)) else {
+        return Ok(Vec::new());
+    };
+    match bind_absent(address, config.sock_reuse) {
+        Ok(socket) => Ok(vec![(socket, address)]),
+        Err(source) => Err(listen_error(address.to_string(), option, source)),
+    }
+}
+
 /// Returns the floating address with the port of `bound`.
 pub(crate) fn address(config: &ListenConfig, bound: &Bound) -> Option<SocketAddr> {
     Some((config.floating_address?, bound.address?.port()).into())
