@@ -36,9 +36,15 @@ pub struct Running {
 
 /// Returns true for a setting that matters only to a node without data, so that a change needs no restart.
 pub fn is_for_first_start(name: &str) -> bool {
-    [&INITIAL_CLUSTER.row, &JOIN.row, &LEARNER.row, &NODE_ID.row]
-        .iter()
-        .any(|row| row.name == name)
+    [
+        &INITIAL_CLUSTER.row,
+        &JOIN.row,
+        &EXPECTED_VOTERS.row,
+        &LEARNER.row,
+        &NODE_ID.row,
+    ]
+    .iter()
+    .any(|row| row.name == name)
 }
 
 impl Sources {

@@ -240,6 +240,9 @@ table! {
     JOIN: Vec<String> = Setting::new("join", &["HEARTH_JOIN"], peer_addrs,
         "Join a cluster through any of these peer addresses. The node becomes a voter when it has caught up")
         .option(Text("HOST[:PORT],..."));
+    EXPECTED_VOTERS: Vec<String> = Setting::new("expected-voters", &["HEARTH_EXPECTED_VOTERS"], peer_addrs,
+        "The peer addresses of nodes that will join this sole founder. If its own name resolves to loopback, and it has \
+         several subnets, it listens in the one through which it reaches them");
     LEARNER: bool = Setting::new("learner", &["HEARTH_LEARNER"], truth,
         "With --join: keep a copy of the names, but never vote")
         .option(Argument::None).default("false");

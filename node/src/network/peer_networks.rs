@@ -2,7 +2,8 @@
 //!
 //! The hosts file of Debian maps the machine's name to 127.0.1.1, and the peer address of a node behind a NAT is another
 //! machine's. Such a node listens in the subnets through which it reaches the other members. A node without other members
-//! takes its only subnet. Among several it does not guess, because the default route often leads away from the lab.
+//! takes its only subnet. Among several it takes those of the voters that it expects. It does not guess, because the default
+//! route often leads away from the lab.
 //!
 //! While a network is still coming up, the default route leads to the peers too, through a network that nobody has named. So
 //! a route through a gateway counts only if the peer's machine answers. Until there is a route, the node listens at loopback.
@@ -35,6 +36,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct PeerNetworks {
     /// The peer addresses of other members.
     peers: Vec<String>,
+    /// The peer addresses of the nodes that will join it.
+    expected: Vec<String>,
     /// The floating address, which is never the node's own.
     floating: Option<IpAddr>,
     /// The addresses at which the node listens, once a port has needed them.
@@ -75,6 +78,7 @@ impl PeerNetworks {
         }
         Self {
             peers,
+            expected: config.listen.expected_voters.clone(),
             floating,
             chosen: OnceCell::new(),
         }
@@ -111,7 +115,7 @@ impl PeerNetworks {
                 continue;
             };
             let gone = chosen.iter().find(|ip| !is_own((**ip, 0).into()));
-            // Without peers a look asks no other machine, and its network may have come late.
+            // Without peers, it may have taken the only subnet that was up.
             if gone.is_none() && !chosen.is_empty() && !self.peers.is_empty() {
                 continue;
             }
@@ -127,19 +131,21 @@ impl PeerNetworks {
     /// Returns the addresses that this machine has in the networks of its peers now.
     pub(crate) async fn find(&self) -> Vec<IpAddr> {
         let subnets = own_subnets(self.floating);
-        let routes = join_all(self.peers.iter().map(|peer| route_to(peer, &subnets))).await;
-        let mut sources = Vec::new();
-        for route in &routes {
-            if let Route::From(source) = route {
-                sources.push(*source);
-            }
-        }
+        let routes_to =
+            async |peers: &[String]| join_all(peers.iter().map(|it| route_to(it, &subnets))).await;
+        let mut routes = routes_to(&self.peers).await;
         if routes.iter().all(|route| *route == Route::Local) {
-            sources.extend(only_subnet(&subnets));
+            routes = match only_subnet(&subnets) {
+                Some(source) => vec![Route::From(source)],
+                None => routes_to(&self.expected).await,
+            };
         }
         // The peers may know this machine by a second address in the same subnet.
         let mut found = Vec::new();
-        for source in sources {
+        for route in routes {
+            let Route::From(source) = route else {
+                continue;
+            };
             for subnet in subnets.iter().filter(|subnet| subnet.contains(&source)) {
                 if !found.contains(&subnet.addr()) {
                     found.push(subnet.addr());

@@ -183,6 +183,8 @@ groups! { sources:
         pub floating_address: Option<IpAddr> = sources.given(&FLOATING_ADDRESS),
         /// The interface to which keepalived adds that address. `None`: it is not checked.
         pub floating_interface: Option<String> = sources.given(&FLOATING_INTERFACE),
+        /// The peer addresses of the nodes that will join a sole founder, which tell it its network.
+        pub expected_voters: Vec<String> = sources.given(&EXPECTED_VOTERS).unwrap_or_default(),
         /// The file mode of a unix socket. `None`: the umask of the process decides.
         pub unixsocket_mode: Option<u32> = sources.given(&UNIXSOCKET_MODE),
         /// The address that clients outside of a NAT connect to.

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from lab.isolation import needs_ipv6, skip
+from lab.lab import FLOATING
 from lab.processes import Node, until
 from test_networks import accepts
 
@@ -117,6 +118,30 @@ def test_a_node_without_peers_does_not_guess_among_two_networks(lab):
     lab.start(["alpha"])
     assert open_ports(KNOWN) == open_ports(SECOND) == ()
     lab.wait_for("alpha", "node", "give this node's name its address in /etc/hosts")
+
+
+@pytest.mark.slow
+def test_a_sole_founder_listens_in_the_network_of_the_voters_that_will_join(lab):
+    add_second_network(lab, has_default_route=True)
+    lab.init("", voters=["alpha"])
+    lab.run("", "nsctl cluster init --add beta --out lab")
+    lab.update(["alpha", "beta"])
+    lab.start(["alpha"])
+    assert open_ports(KNOWN) == PORTS and open_ports(SECOND) == ()
+    lab.start(["beta"])
+    lab.update([])
+    assert "expected-voters" not in Path("lab/alpha/hearthd.toml").read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("setting", "ports"), [("", (9090, 9093)), ("HEARTH_HTTP=localhost:9093", (9090,))])
+def test_the_web_page_is_at_the_floating_address_unless_it_has_its_own_host(lab, monkeypatch, setting, ports):
+    if setting:
+        monkeypatch.setenv(*setting.split("="))
+    lab.init(voters=["alpha", "beta"])
+    lab.start(["alpha", "beta"])
+    lab.run("alpha", f"ip address add {FLOATING}/32 dev eth0")
+    assert open_ports(FLOATING) == ports
 
 
 @pytest.mark.slow

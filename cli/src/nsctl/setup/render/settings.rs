@@ -278,12 +278,19 @@ fn set_bootstrap(settings: &mut Document, hosts: &Hosts, host: &Host, force_join
     let founder_addrs: BTreeSet<String> = founders.map(Host::peer_addr).collect();
     let stays_founder =
         !force_join && !founder_addrs.is_empty() && settings.founders() == founder_addrs;
+    let join_addrs = hosts.join_addrs(host);
+    // Nothing else in a sole founder's settings names another machine, and its own name may lead to loopback.
+    let is_named = host.ip().is_none() && !host.is_loopback();
+    if stays_founder && founder_addrs.len() == 1 && is_named && !join_addrs.is_empty() {
+        settings.set("expected-voters", join_addrs.clone());
+    } else {
+        settings.remove("expected-voters");
+    }
     if stays_founder {
         return;
     }
     settings.remove("initial-cluster");
     settings.mark("peer-addr", LISTED_MARK);
-    let join_addrs = hosts.join_addrs(host);
     if join_addrs.is_empty() {
         settings.remove("join");
     } else {

@@ -30,7 +30,7 @@ fn alternative(key: &str, value: &Value) -> Option<&'static str> {
         "storage" => {
             "set data-dir at the top of this file for new hosts, or storage in one host's hearthd.toml"
         }
-        "initial-cluster" | "join" | "learner" => {
+        "initial-cluster" | "join" | "expected-voters" | "learner" => {
             "it follows from the entries [[founder]], [[voter]] and [[learner]]"
         }
         "access" => "write the rules into admin/access.toml",
