@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Follows docs/guides/kubernetes.md. These steps, kubectl and the control plane run without emulation,
 # beside the guest. The guest is the cluster's only machine, with the kubelet, kube-proxy and CoreDNS.
-manifests=payload/hearth/deploy/kubernetes
+manifests=payload/hearth/deploy/kubernetes last_manifests=payload/last/deploy/kubernetes
 inside() { "$PYTHON" "$SCRIPTS/run.py" --inside "$*"; }
 send() { inside "base64 -d <<< $(tar cz "$@" | base64 -w0) | tar xzm"; }
 daemon() { setsid "$@" > "${1##*/}.log" 2>&1 & }
@@ -11,6 +11,20 @@ healthy() { soon 900 says '3 of 3' client cluster health; }
 lamp() { soon 120 client lookup lab.lamp; }
 # Applies the settings for joining, as the comments of the file say.
 joining() { sed -i '/- name: HEARTH_NODE_ID/,/value: 1=/d; s/#- {name/- {name/' hearth.yaml && kubectl apply -f hearth.yaml; }
+image_in() { awk '$1 == "image:" {print $2}' "$1/hearth.yaml"; }
+# Applies the manifest of a directory, without the rule that gives each pod its own machine.
+deploy() { sed '/^      affinity:/,/matchLabels/d' "$1/hearth.yaml" > hearth.yaml && kubectl apply -f hearth.yaml; }
+# Runs a command that starts a rolling update, while a stock program registers a new name each second.
+roll() {
+    cp "$SCRIPTS/writer.py" .
+    send writer.py
+    inside "rm -f enough; systemd-run -qd -p StandardOutput=truncate:/root/writes python3 -u writer.py $(service)"
+    trap 'inside touch enough' EXIT
+    "$@"
+    kubectl rollout status statefulset hearth
+    healthy
+    inside 'touch enough; soon 70 says longest cat writes; grep -q "^0 of .* 0 were lost" writes'
+}
 
 ## the control plane starts
 ip link set lo up
@@ -36,7 +50,7 @@ daemon kube-scheduler --kubeconfig .kube/config --leader-elect=false --secure-po
 soon 120 kubectl get serviceaccount default
 kubectl label namespace default pod-security.kubernetes.io/{enforce,warn}=restricted
 # Unlike hostPath, local volumes get the pod's fsGroup.
-for n in {1..9}; do
+for n in {1..12}; do
     echo "---
 {apiVersion: v1, kind: PersistentVolume, metadata: {name: v$n}, spec: {capacity: {storage: 5Gi}, accessModes: [ReadWriteOnce],
   local: {path: /volumes/$n}, nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/os, operator: Exists}]}]}}}}"
@@ -45,12 +59,13 @@ done | kubectl create --validate=false -f -
 ## the unchanged manifests pass the restricted level
 kubectl apply --dry-run=server --warnings-as-errors -f "$manifests"
 
-## the image is in containerd
-image=$(awk '$1 == "image:" {print $2}' "$manifests/hearth.yaml")
+## the images are in containerd
+image=$(image_in "$manifests") last_image=$(image_in "$last_manifests")
 inside "[ -d hearth ] || build_image
     docker tag hearth $image
+    docker build -f /mnt/last/deploy/Containerfile -t $last_image --build-arg PROGRAMS=built /mnt/last
     docker import -c 'ENTRYPOINT [\"/bin/sleep\", \"1000000\"]' -c 'USER 65535' /opt/sh.tar pause:1
-    docker save $image pause:1 | ctr -n k8s.io images import -
+    docker save $image $last_image pause:1 | ctr -n k8s.io images import -
     systemctl stop docker.socket docker"
 
 ## the kubelet is ready
@@ -82,7 +97,7 @@ cp "$SCRIPTS/relay.py" .
 send config.toml pods.conflist kubelet.yaml Corefile k.pem k.key .kube/config relay.py
 daemon "$PYTHON" relay.py relay 10.9.0.1:10250 127.0.0.1:6443
 # shellcheck disable=SC2016 # for the guest's shell
-inside 'iptables -P FORWARD ACCEPT; modprobe br_netfilter; mkdir -p /etc/cni/net.d /volumes/{1..9}/lost+found
+inside 'iptables -P FORWARD ACCEPT; modprobe br_netfilter; mkdir -p /etc/cni/net.d /volumes/{1..12}/lost+found
     mv config.toml /etc/containerd; mv pods.conflist /etc/cni/net.d
     daemon() { systemd-run -qdu $1 -p Restart=always -E GOGC=400 "$@"; }
     daemon python3 relay.py /dev/vport*p2 127.0.0.1:6443 10.9.0.1:10250
@@ -94,9 +109,8 @@ soon 900 says ' Ready' kubectl get nodes
 kubectl get nodes -o 'jsonpath=version: Kubernetes {..nodeInfo.kubeletVersion}, {..containerRuntimeVersion}{"\n"}'
 
 ## three pods form a cluster
-sed '/^      affinity:/,/matchLabels/d' "$manifests"/hearth.yaml > hearth.yaml
 kubectl create secret generic hearth --from-literal=cluster-key="$(openssl rand -hex 32)"
-kubectl apply -f hearth.yaml
+deploy "$manifests"
 kubectl rollout status statefulset hearth
 kubectl exec hearth-1 -- nsctl cluster status
 kubectl exec hearth-1 -- nsctl -n hearth register lab.lamp PYRO:lamp@bench:4002
@@ -111,29 +125,7 @@ soon 120 nsctl -n localhost -p 9095 import names.snap
 lamp
 
 ## no write fails in a rolling update
-cat > writer.py << 'END'
-import os, sys, time, Pyro5.api
-times, errors = [], 0
-while not os.path.exists("enough"):
-    start = time.time()
-    try:
-        with Pyro5.api.Proxy(f"PYRO:Pyro.NameServer@{sys.argv[1]}:9090") as ns:
-            ns._pyroTimeout = 30
-            ns.register("roll", "PYRO:x@bench:1")
-    except Exception as error:
-        errors += 1
-        print(time.strftime("%X"), error)
-    times.append(time.time() - start)
-    time.sleep(1)
-print(f"{errors} of {len(times)} writes failed; the longest took {max(times):.1f} s")
-END
-send writer.py
-inside "rm -f enough; systemd-run -qd -p StandardOutput=truncate:/root/writes python3 -u writer.py $(service)"
-trap 'inside touch enough' EXIT
-kubectl rollout restart statefulset hearth
-kubectl rollout status statefulset hearth
-healthy
-inside 'touch enough; soon 40 says longest cat writes; grep -q "^0 of" writes'
+roll kubectl rollout restart statefulset hearth
 
 ## a lost volume
 kubectl delete pvc data-hearth-1 --wait=false
@@ -164,3 +156,20 @@ joining
 healthy
 lamp
 not says later client list
+
+## three pods of the last release form a cluster
+kubectl delete -f hearth.yaml --ignore-not-found --cascade=foreground
+kubectl delete pvc --all
+deploy "$last_manifests"
+kubectl rollout status statefulset hearth
+client register lab.lamp PYRO:lamp@bench:4002
+soon 300 kubectl exec hearth-1 -- nsctl cluster health
+
+## no write fails in the upgrade, after which only the key administers
+roll deploy "$manifests"
+for pod in hearth-{1..3}; do
+    [ "$(kubectl exec "$pod" -- hearthd --version)" = "$(hearthd --version)" ]
+done
+lamp
+kubectl exec hearth-1 -- nsctl snapshot save - > names.snap
+says 'denied: ' client snapshot save /root/names.snap

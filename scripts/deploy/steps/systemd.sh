@@ -44,10 +44,11 @@ sed -n '/^# hearthd.toml/,/^$/p' /mnt/hearth/docs/guides/run-as-a-service.md | g
 sudo systemctl restart hearthd
 says lab.lamp pyro5-nsc -n alpha list
 
-## an upgrade from 0.4.0 asks nothing, restarts once, and keeps names and settings
+## an upgrade from the last release asks nothing, restarts once, keeps names and settings, and hides their key
 ssh beta sudo bash -ex << 'END'
-dpkg -i /mnt/0.4.0.deb < /dev/null
-sed -i 's/^host = .*/host = "0.0.0.0"/' /etc/hearth/hearthd.toml
+dpkg -i /mnt/last.deb < /dev/null
+export PYRO_HMAC_KEY=trial
+sed -i 's/^host = .*/host = "0.0.0.0"\nkey = "trial"/' /etc/hearth/hearthd.toml
 systemctl enable --now hearthd
 nsctl -n localhost register old.name PYRO:old@bench:1
 sha256sum /etc/hearth/* > sums
@@ -56,7 +57,8 @@ sha256sum /etc/hearth/* | cmp - sums
 [ "$(journalctl -o cat -u hearthd | grep -c ^Started)" = 2 ]
 cmp "/proc/$(systemctl show --value -p MainPID hearthd)/exe" /mnt/hearth/target/release/hearthd
 END
-nsctl -n beta lookup old.name
+PYRO_HMAC_KEY=trial nsctl -n beta lookup old.name
+says 'Permission denied' ssh beta cat $config
 lose_data beta
 
 ## reboot: the server returns
@@ -71,10 +73,10 @@ for i in range(200): ns.register(f"cut.{i}", "PYRO:x@bench:1")'
 soon 30 lamp
 [ "$(nsctl -n 10.9.0.1 list cut. | grep -c PYRO:x)" = 200 ]
 
-## of three hosts, one has the package, one that of 0.5.0, and one is bare
+## of three hosts, one has the package, one that of the last release, and one is bare
 boot beta gamma desk
 lose_data alpha beta
-ssh beta 'sudo systemctl disable hearthd && sudo dpkg -i /mnt/0.5.0.deb'
+ssh beta 'sudo systemctl disable hearthd && sudo dpkg -i /mnt/last.deb'
 # Ansible's usual options, but without compression, which is slow in an emulator.
 printf '[ssh_connection]\nssh_args = -o ControlMaster=auto -o ControlPersist=600s\n' > .ansible.cfg
 echo "version: $(ansible-playbook --version | head -n 1)"
@@ -87,7 +89,7 @@ admin register lab.lamp PYRO:lamp@bench:4002
 
 ## apply upgrades to the package, one node at a time
 pid=$(unit MainPID)
-says 'beta: needs hearthd [0-9.]+ in place of hearthd 0.5.0.*3 of 3; 1 may fail' nsctl cluster apply lab --program /mnt/hearth.deb
+says 'beta: needs hearthd [0-9.]+ in place of hearthd [0-9.]+.*3 of 3; 1 may fail' nsctl cluster apply lab --program /mnt/hearth.deb
 [ "$(unit MainPID)" = "$pid" ]
 for host in beta gamma; do
     ssh $host 'dpkg-query -W hearth && sudo cmp "/proc/$(systemctl show --value -p MainPID hearthd)/exe" /mnt/hearth/target/release/hearthd'
