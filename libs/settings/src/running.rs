@@ -34,7 +34,8 @@ pub struct Running {
     pub contents: Digests,
 }
 
-/// Returns true for a setting that matters only to a node without data, so that a change needs no restart.
+/// Returns true for a setting that matters only until a node and its cluster have found each other, so that a change needs no
+/// restart.
 pub fn is_for_first_start(name: &str) -> bool {
     [
         &INITIAL_CLUSTER.row,
