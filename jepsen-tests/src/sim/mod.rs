@@ -33,14 +33,16 @@ mod trace;
 mod wires;
 
 use std::backtrace::Backtrace;
-use std::io::Read;
+use std::io::read_to_string;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread;
 use std::time::Duration;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 pub use report::{Counts, Report, Summary};
 pub use trace::FILE as TRACE_FILE;
@@ -51,11 +53,12 @@ pub const SEED: &str = "HEARTH_SIM_SEED";
 /// Prefix of the output line that holds the report.
 const REPORT: &str = "report: ";
 
-/// The longest time that one seed may take before it counts as stuck.
-const SEED_DURATION_MAX: Duration = Duration::from_secs(300);
+/// The seconds of processor time after which the system ends a seed with SIGXCPU. On the clock, a seed takes many times
+/// as long when the machine is busy.
+const PROCESSOR_SECONDS_MAX: u64 = 300;
 
-/// Time between two looks at a running seed.
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The time on the clock after which a seed is killed. This only ends a deadlock, which uses no processor.
+const SEED_DURATION_MAX: Duration = Duration::from_mins(30);
 
 /// Stack size of the simulation thread, in bytes.
 const STACK_LEN: usize = 32 << 20;
@@ -64,6 +67,12 @@ const STACK_LEN: usize = 32 << 20;
 /// `main` must call it before anything else.
 pub fn run_if_told() -> Option<ExitCode> {
     let seed = std::env::var(SEED).ok()?.parse().ok()?;
+    let limit = Rlimit {
+        current: Some(PROCESSOR_SECONDS_MAX),
+        ..getrlimit(Resource::Cpu)
+    };
+    // This fails only under a lower limit.
+    let _ = setrlimit(Resource::Cpu, limit);
     let report = simulate(seed);
     match serde_json::to_string(&report) {
         Ok(line) => println!("{REPORT}{line}"),
@@ -182,29 +191,18 @@ impl Simulator {
             .stderr(Stdio::inherit())
             .spawn()
             .map_err(|error| format!("{} does not start: {error}", self.program.display()))?;
-        let Some(mut stdout) = child.stdout.take() else {
+        let Some(stdout) = child.stdout.take() else {
             return Err("it has no output".to_owned());
         };
-        let reading = thread::spawn(move || {
-            let mut text = String::new();
-            stdout.read_to_string(&mut text).map(|_| text)
-        });
-        // Sleeps are counted, not the clock: at idle priority, this thread and the seed may long get no processor.
-        let mut slept = Duration::ZERO;
-        while !reading.is_finished() {
-            if slept > SEED_DURATION_MAX {
-                let _ = child.kill();
-                let _ = child.wait();
-                return Err(format!("it was not done within {SEED_DURATION_MAX:?}"));
-            }
-            thread::sleep(POLL_INTERVAL);
-            slept += POLL_INTERVAL;
-        }
-        let status = child.wait().map_err(|error| error.to_string())?;
-        let text = match reading.join() {
-            Ok(Ok(text)) => text,
-            _ => return Err("its output cannot be read".to_owned()),
+        let (sender, output) = mpsc::channel();
+        thread::spawn(move || sender.send(read_to_string(stdout)));
+        let Ok(text) = output.recv_timeout(SEED_DURATION_MAX) else {
+            let _ = child.kill();
+            let _ = child.wait();
+            return Err(format!("it was not done within {SEED_DURATION_MAX:?}"));
         };
+        let status = child.wait().map_err(|error| error.to_string())?;
+        let text = text.map_err(|error| format!("its output cannot be read: {error}"))?;
         let line = text.lines().find_map(|line| line.strip_prefix(REPORT));
         let line = line.ok_or_else(|| format!("it ended without a report: {status}"))?;
         serde_json::from_str(line).map_err(|error| format!("its report is unreadable: {error}"))
