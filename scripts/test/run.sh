@@ -147,10 +147,12 @@ for ((loop = 0; loop < ${BUSY:-0}; loop++)); do
     while kill -0 $$ 2> /dev/null; do :; done &
 done
 
-if has_part python; then
-    # Python's tests mostly wait, so they run beside Rust's.
-    others=("($marks) and not browser and not ansible" -n "$workers")
-    [ -z "$keywords" ] || others=("$marks" -n 3 -k "$keywords")
+others=("($marks) and not browser and not ansible" -n "$workers")
+[ -z "$keywords" ] || others=("$marks" -n 3 -k "$keywords")
+beside=
+# Python's tests mostly wait, so they run beside Rust's. The slow ones keep two cores busy by themselves: beside each other,
+# the two suites end no sooner, and starve their nodes.
+if has_part python && [ "$tier" != ci ]; then
     pytest python "${others[@]}" > "$scratch/pytest.log" 2>&1 &
     beside=$!
 fi
@@ -164,8 +166,12 @@ if has_part rust; then
 fi
 if has_part python; then
     step "pytest"
-    wait "$beside" || status=$?
-    cat "$scratch/pytest.log"
+    if [ -n "$beside" ]; then
+        wait "$beside" || status=$?
+        cat "$scratch/pytest.log"
+    else
+        pytest python "${others[@]}" || status=$?
+    fi
 fi
 if has_part browser; then
     step "the web page"
