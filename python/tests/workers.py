@@ -23,7 +23,7 @@ class Workers:
         self.started = []
 
     def launch(self, name="worker", environment=None, **options):
-        command = [sys.executable, PROGRAM, self.pyro.name, name, repr(options)]
+        command = [sys.executable, "-X", "faulthandler", PROGRAM, self.pyro.name, name, repr(options)]
         environment = {**os.environ, **(environment or {})}
         self.started.append(subprocess.Popen(command, stderr=subprocess.PIPE, text=True, env=environment))
         return self.started[-1]
@@ -64,5 +64,6 @@ def workers_fixture(pyro, tmp_path, monkeypatch):
     started = Workers(pyro)
     yield started
     for worker in started.started:
+        print(f"exit status of worker {worker.pid} at the end of the test: {worker.poll()}")
         worker.kill()
         print(worker.communicate()[1])
