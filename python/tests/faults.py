@@ -6,6 +6,7 @@ import contextlib
 import functools
 import importlib
 import inspect
+import os
 import re
 import socket
 import subprocess
@@ -113,10 +114,11 @@ def single_node(*options: str, **environment: str) -> Iterator[hearth.Server]:
 
 
 def used_store(path: Path) -> str:
-    """Returns the storage of a directory that a server has used. Unlike a new one, it grants locks at once."""
+    """Returns the storage of a directory that a server began to use long ago. Unlike a new one, it grants locks at once."""
     server = hearth.Server(["-n", "127.0.0.1", "-p", "0", "-x", "-s", f"rocksdb:{path}"])
     server.start()
     server.stop()
+    os.utime(path / "FORMAT", (0, 0))
     return f"rocksdb:{path}"
 
 

@@ -245,7 +245,8 @@ def test_a_new_registry_ends_the_term_and_has_greater_tokens(monkeypatch: pytest
         for _ in range(3):
             with killed(node):
                 shutil.rmtree(tmp_path / "data")
-                block = hearth.elect(str(len(terms)), URI, 2, node.location)
+                used_store(tmp_path / "data")
+                block = hearth.elect(str(len(terms)), URI, LONG, node.location)
                 standby = Background(functools.partial(stack.enter_context, block))
             terms.append(standby.result())
             assert terms[-2].lost.wait(PATIENCE) and terms[-1].token > terms[-2].token

@@ -326,6 +326,13 @@ def test_after_a_restart_the_contenders_say_why_they_wait(
         calls.register("a", "PYRONAME:nsctl-lock.beta.7", lease=calls.grant_lease(LONG), if_revision="0.0")
 
 
+def test_a_restart_does_not_shorten_the_wait_of_a_new_directory(tmp_path: Path) -> None:
+    with single_node("-s", f"rocksdb:{tmp_path}") as node:
+        with killed(node):
+            pass
+        assert_kept_back(node, "with a new directory")
+
+
 def test_a_registry_with_rocksdb_does_not_wait_after_a_restart(tmp_path: Path) -> None:
     with single_node("-s", used_store(tmp_path)) as node:
         for _ in range(2):

@@ -175,8 +175,17 @@ impl StorageLocation {
         }
     }
 
+    /// Returns the time since the data directory was created, or copied or migrated. Zero if that is not known.
+    pub fn data_dir_age(&self) -> Duration {
+        let age = |dir: &Path| {
+            let written = dir.join("FORMAT").metadata().ok()?.modified().ok()?;
+            written.elapsed().ok()
+        };
+        self.data_dir().and_then(age).unwrap_or_default()
+    }
+
     /// Returns the path at which a start would create a new store. `None` if there is one, or if it needs no path.
-    pub fn new_path(&self) -> Option<&Path> {
+    pub(crate) fn new_path(&self) -> Option<&Path> {
         let (path, is_there) = match self {
             Self::Rocks(dir) => (dir, dir.join("FORMAT").exists()),
             Self::Sql(file) => (file, file.exists()),

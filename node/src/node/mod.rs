@@ -124,7 +124,6 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
     let is_new_address = matches!(config.listen.bind, Bind::Tcp { port: 0, .. })
         && config.listen.nat.is_none()
         && responder.is_none();
-    let is_new_store = config.storage.location.new_path().is_some();
     HttpServer::open(http, &config, &bound).await?;
     let http_address = http.as_ref().map(HttpServer::address);
     let nat_location = config
@@ -219,10 +218,12 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         _ => None,
     };
     let loss = match data_dir {
-        None => Some(LeaseLoss::Storage),
-        Some(_) => is_new_store.then_some(LeaseLoss::NewDirectory),
+        None => LeaseLoss::Storage,
+        Some(_) => LeaseLoss::NewDirectory {
+            age: config.storage.location.data_dir_age(),
+        },
     };
-    if let Some(loss) = loss.filter(|_| !is_new_address) {
+    if !is_new_address {
         front.service().note_forgotten_leases(loss);
     }
     let is_direct = |it: &SocketAddr| config.listen.nat.is_none() && !it.ip().is_loopback();

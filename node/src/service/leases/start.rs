@@ -27,13 +27,13 @@ pub(in crate::service) struct Start {
     loss: OnceLock<LeaseLoss>,
 }
 
-/// The reason why a node starts without leases.
+/// The reason why a node may lack leases.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum LeaseLoss {
     /// Its kind of storage keeps none.
     Storage,
-    /// Its data directory is new, as in a container without a named volume.
-    NewDirectory,
+    /// Its data directory was new `age` before this start, as in a container without a named volume.
+    NewDirectory { age: Duration },
 }
 
 impl Default for Start {
@@ -67,10 +67,12 @@ impl Service {
                 "the start of the name server",
                 "; with `-s rocksdb:DIR` it remembers its holders instead",
             ),
-            Some(LeaseLoss::NewDirectory) => {
+            Some(LeaseLoss::NewDirectory { age })
+                if *age + start.at.elapsed() < lasts && !self.replica.has_predecessor() =>
+            {
                 ("the start of the name server with a new directory", "")
             }
-            None => {
+            _ => {
                 let event = if self.replica.has_predecessor() {
                     "a restore or a recovery of the name server"
                 } else if has_one_voter && !self.votes() {
