@@ -114,7 +114,7 @@ def single_node(*options: str, **environment: str) -> Iterator[hearth.Server]:
 
 
 def used_store(path: Path) -> str:
-    """Returns the storage of a directory that a server began to use long ago. Unlike a new one, it grants locks at once."""
+    """Returns the storage of a directory that was created long ago. Unlike a new one, it grants locks at once."""
     server = hearth.Server(["-n", "127.0.0.1", "-p", "0", "-x", "-s", f"rocksdb:{path}"])
     server.start()
     server.stop()
