@@ -148,6 +148,13 @@ fn writer() {
     let registry = Registry::new(Arc::new(store.clone()));
     begin_history(&registry);
     let log = store.log();
+    // The last writer may have ended before it took its bogus entries back.
+    let entries = log.read(..).unwrap();
+    let bogus = entries.iter().rev().take_while(|(_, it)| it == b"bogus");
+    if let Some((index, _)) = bogus.last() {
+        log.truncate_after(Some(index - 1)).unwrap();
+        log.sync().unwrap();
+    }
     let mut next = log
         .last_index()
         .unwrap_or(0)
@@ -325,7 +332,8 @@ fn check(folder: &Path, acknowledged: u64, voted: u64, expected: &mut Expected, 
         let bogus = found == b"bogus" && index > acknowledged;
         assert!(
             bogus || found == payload(index),
-            "{case}: entry {index} is another"
+            "{case}: entry {index} is another: {:.20}",
+            found.escape_ascii().to_string()
         );
     }
     let vote = log.vote().unwrap();
@@ -373,13 +381,6 @@ fn check(folder: &Path, acknowledged: u64, voted: u64, expected: &mut Expected, 
         "{case}: the entries are not those of the summary"
     );
     check_history(&registry, case);
-    // The writer continues behind the log, so bogus entries at the end are removed.
-    let good = log.read(..).unwrap();
-    let bogus = good.iter().find(|(_, found)| found == b"bogus");
-    if let Some((index, _)) = bogus {
-        log.truncate_after(Some(index - 1)).unwrap();
-        log.sync().unwrap();
-    }
 }
 
 /// Checks that the history has each of the latest registrations once, unless it began behind them.
@@ -608,6 +609,20 @@ fn a_power_failure_at_any_step_loses_nothing_acknowledged() {
             lost_writes::cut_to_last_sync(folder, &record(folder)).unwrap();
         }
     });
+}
+
+/// Between two crash points of one case, nothing but the writer opens the directory.
+#[test]
+fn a_writer_takes_back_what_its_predecessor_could_not() {
+    let folder = tempfile::tempdir().unwrap();
+    let log = open(folder.path()).log();
+    let entries = [(1, payload(1)), (2, b"bogus".to_vec())];
+    log.append(entries.into_iter(), Box::new(|_| ())).unwrap();
+    log.sync().unwrap();
+    drop(log);
+    let (acknowledged, voted) = last_said(&Writer::start(folder.path(), 7, "").kill_after(3));
+    let expected = &mut Expected::new();
+    check(folder.path(), acknowledged, voted, expected, "bogus");
 }
 
 #[test]
