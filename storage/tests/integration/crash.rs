@@ -617,7 +617,7 @@ fn a_writer_takes_back_what_its_predecessor_could_not() {
     let folder = tempfile::tempdir().unwrap();
     let log = open(folder.path()).log();
     let entries = [(1, payload(1)), (2, b"bogus".to_vec())];
-    log.append(entries.into_iter(), Box::new(|_| ())).unwrap();
+    log.append(entries, Box::new(|_| ())).unwrap();
     log.sync().unwrap();
     drop(log);
     let (acknowledged, voted) = last_said(&Writer::start(folder.path(), 7, "").kill_after(3));
