@@ -95,19 +95,13 @@ def finish(html: str) -> str:
     return re.sub(r"<td.*?</td>", lambda cell: cell[0].replace("\\|", "|"), html)
 
 
-def has_moved(page: Path) -> bool:
-    """Returns true for a page that only leads on from a path that a released message names. The navigation omits it."""
-    return page.read_text(encoding="utf-8").startswith("# This page has moved\n")
-
-
 def main() -> None:
     """Exits with a message if a page is missing or out of date, or if a link is broken."""
     python_reference.check()
     pages = [*sorted(ROOT.glob("docs/**/*.md")), *(ROOT / name for name in TOP_PAGES)]
     present = {str(copy_of(page).relative_to(COPIES)) for page in pages}
     listed = set(re.findall(r"(?m)^ *- (?:.*: )?(\S+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8")))
-    moved = {str(copy_of(page).relative_to(COPIES)) for page in pages if has_moved(page)}
-    gaps = [f"docs: {name} is not in mkdocs.yml" for name in sorted(present - listed - moved)]
+    gaps = [f"docs: {name} is not in mkdocs.yml" for name in sorted(present - listed)]
     gaps += [f"docs: mkdocs.yml lists {name}, which does not exist" for name in sorted(listed - present)]
     if gaps:
         sys.exit("\n".join(gaps))

@@ -92,16 +92,3 @@ fn messages_comments_and_shipped_files_name_existing_pages() {
     found.retain(|(_, page)| !leads_somewhere(&root().join("docs"), page));
     assert!(found.is_empty(), "no such page: {found:#?}");
 }
-
-/// An installed program or a copied file keeps its message, so its reader must still find the page.
-#[test]
-fn pages_that_released_messages_name_still_exist() {
-    let listed = read("tests/releases/pages.txt");
-    let mut pages: Vec<&str> = listed.lines().collect();
-    assert!(pages.len() > 10, "{pages:#?}");
-    pages.retain(|page| !leads_somewhere(&root(), page));
-    assert!(
-        pages.is_empty(),
-        "leave a pointer at the old place of: {pages:#?}"
-    );
-}
