@@ -2,8 +2,8 @@
 # Installs what one target of the Makefile needs on Debian or Ubuntu, unless it is already installed.
 # Expects only a Rust toolchain (rustup). On macOS it only checks for `build`, with bash 3.2 and BSD's tools.
 #
-# Each prerequisite is tried in the way in which it will be used. If some are missing and cannot be installed from
-# here, one line names them and the way to install them, and the exit code is 1.
+# Where it cannot install the system's packages, one line names them and it goes on, because the machine may have the
+# programs from elsewhere. If something else is missing, one line names the way to install it, and the exit code is 1.
 #
 # usage: scripts/setup.sh build|test|repeat|ci|full|lint|docs|wheel|dist|compare|deploy|platforms [x86_64|aarch64|windows] [--no-sudo]
 #
@@ -59,44 +59,31 @@ PATH=$cache/tools/bin:$PATH:/usr/sbin:/sbin
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
-# Each of these functions succeeds if its prerequisite is met.
-
-has_rust() {
-    local wanted found
-    wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-    found=$(cargo --version | cut -d' ' -f2) && rustc --version > /dev/null &&
-        [ "$(printf '%s\n' "$wanted" "$found" | sort -t . -k 1,1n -k 2,2n -k 3,3n | head -n 1)" = "$wanted" ]
-}
-
-# The compiler for RocksDB, and the one with which Rust links.
-has_compilers() {
-    ${CXX:-c++} -std=c++20 -pthread -o "$scratch/needs" scripts/build/needs.cc -ldl && "$scratch/needs" compiler &&
-        echo 'int main(void) { return 0; }' | ${CC:-cc} -x c -o "$scratch/linked" - && "$scratch/linked"
-}
-
-# They contain libclang and make. Without them, `c++` is a program that opens a window.
-has_xcode_tools() { xcode-select --print-path && has_compilers; }
-
-# The include directories that bindgen takes from a clang program, if there is one.
-clang_folders() {
-    local clang=${CLANG_PATH:-} folders
-    [ -n "$clang" ] || clang=$(compgen -c clang | grep -xE 'clang(-[0-9.]+)?' | sort | head -n 1) || return 0
-    folders=$("$clang" -E -x c - -v < /dev/null 2>&1 | sed -n '/^#include <\.\.\.>/,/^End of search/s/^ //p') || return 0
-    while IFS= read -r folder; do
-        [ -z "$folder" ] || printf '%s\n' -isystem "$folder"
-    done <<< "$folders"
-}
-
-# libclang, with the headers that RocksDB's C header needs: the compiler's own and those of the C library.
-has_libclang() {
-    local arguments
-    mapfile -t arguments < <(clang_folders)
-    printf '#include <%s.h>\n' stdarg stdbool stddef stdint > "$scratch/header.h"
-    # shellcheck disable=SC2086 # several arguments in one variable, as bindgen takes them
-    "$scratch/needs" libclang "$scratch/header.h" ${BINDGEN_EXTRA_CLANG_ARGS:-} "${arguments[@]}"
-}
-
-has_make() { make --version; }
+# The system's packages, by their names in Debian.
+packages=()
+is_for build || packages+=(python3 python3-venv)
+is_for docs || packages+=(g++ make libclang-dev)
+! is_for compare lint full || packages+=(protobuf-compiler libprotobuf-dev)
+! is_for lint ci full deploy || packages+=(git)
+! is_for lint ci full || packages+=(shellcheck)
+# Without python3-gdbm, `pyro4-ns -s dbm:FILE` writes ndbm files on Debian, which only Python reads.
+! is_for test repeat ci full || packages+=(python3-gdbm iproute2 nftables curl openssl)
+# util-linux-extra has pivot_root after Debian 13.
+! is_for ci full || packages+=(procps patch ansible-core openssh-client sudo systemd dbus util-linux-extra)
+# ZooKeeper's jars alone, without a service.
+! is_for compare || packages+=(default-jre-headless libzookeeper-java iproute2 strace)
+! is_for deploy || packages+=(mmdebstrap debian-archive-keyring xz-utils e2fsprogs iproute2 openssl)
+# The tests that use these two skip themselves without root. keepalived's service does not start without a configuration file.
+if is_for test repeat ci full compare && is_root; then
+    packages+=(e2fsprogs)
+    is_for compare || packages+=(keepalived)
+fi
+if [ "$arch" = windows ]; then
+    packages+=(wine wine64 binutils-mingw-w64-x86-64)
+elif is_for wheel dist && [ "$arch" != "$(uname -m)" ]; then
+    [ "$arch" = aarch64 ] && debian_arch=arm64 || debian_arch=amd64
+    packages+=(qemu-user "libc6-$debian_arch-cross" "binutils-${arch/_/-}-linux-gnu")
+fi
 
 # The Python packages of each step, and a file that says which of them are installed.
 case $what in
@@ -111,129 +98,7 @@ has_packages() { [ -e "$stamp" ] && "$venv/bin/python" -c 'import pip'; }
 # A browser for the tests of the web page, from PATH or as CHROMIUM names it.
 has_browser() { "$venv/bin/python" -B tests/scenarios/page/browser.py; }
 
-# Debian's python3 creates an incomplete environment where python3-venv is missing.
-has_venv() {
-    has_packages || { rm -rf "$scratch/venv" && python3 -m venv "$scratch/venv" && "$scratch/venv/bin/python" -m pip --version; }
-}
-
-# Without python3-gdbm, `pyro4-ns -s dbm:FILE` writes ndbm files on Debian, which only Python reads.
-has_dbm() {
-    rm -f "$scratch"/names*
-    python3 -c 'import dbm, sys; dbm.open(sys.argv[1], "n").close(); sys.exit(dbm.whichdb(sys.argv[1]) == "dbm.ndbm")' \
-        "$scratch/names"
-}
-
-# For the network partitions, floating addresses and file systems that the tests create.
-has_ip() { ip -V; }
-has_nft() { nft --version; }
-has_keepalived() { keepalived --version; }
-has_mkfs() { mkfs.ext4 -V; }
-# For the delays of etcd's syncs.
-has_strace() { strace -V; }
-# For the manual's examples.
-has_curl() { curl --version; }
-# For the comparisons of TLS.
-has_openssl() { openssl version; }
-# For the comparison of start scripts.
-has_pgrep() { pgrep --version; }
-# For the programs with injected bugs.
-has_patch() { patch --version; }
-# For the units of deploy, and the lab's machines.
-has_systemd() { systemd-analyze --version && dbus-daemon --version && [ -e /lib/systemd/system/dbus.service ]; }
-# For the lab's machines. After release 13, Debian has it in util-linux-extra.
-has_pivot_root() { pivot_root --version; }
-# For `nsctl cluster apply`: the distribution's Ansible beside the current one of PyPI, and what the tests' hosts run.
-has_ansible() { [ -x /usr/bin/ansible-playbook ] && ssh -V && sudo --version; }
-# For the earlier releases, which are built from the history.
-has_git() { git --version; }
-has_shellcheck() { shellcheck --version; }
-# For the comparison with other servers, and its gRPC client.
-has_java() { java --version; }
-has_zookeeper() { [ -e /usr/share/java/zookeeper.jar ]; }
-has_protoc() {
-    echo 'syntax = "proto3"; import "google/protobuf/descriptor.proto";' > "$scratch/trial.proto"
-    "${PROTOC:-protoc}" --proto_path="$scratch" ${PROTOC_INCLUDE:+--proto_path="$PROTOC_INCLUDE"} --descriptor_set_out=/dev/null trial.proto
-}
 is_recent_etcd() { "$1" --version | grep -E '^etcd Version: (3\.([5-9]|[1-9][0-9])|[4-9])\.'; }
-# For the disk of the emulated machine.
-has_mmdebstrap() { mmdebstrap --version && [ -e /usr/share/keyrings/debian-archive-keyring.gpg ] && xz --version; }
-has_wine() { wine --version && command -v wineserver; }
-# rustc calls dlltool for the libraries of Windows.
-has_mingw_tools() { x86_64-w64-mingw32-dlltool --version; }
-# For the programs of another processor: to run them, and to strip them.
-has_emulator() { "qemu-$arch" --version && [ -d "/usr/$arch-linux-gnu/lib" ] && "$arch-linux-gnu-strip" --version; }
-[ "$arch" = aarch64 ] && debian_arch=arm64 || debian_arch=amd64
-
-# `look` tries all prerequisites. It sets `packages` to the missing packages, `needs` to the names of the
-# prerequisites that they provide, and `reason` to the output of the first check that failed.
-packages=()
-needs=()
-reason=
-look_for() { # a check, its packages, the name of the prerequisite for messages
-    if ! "$1" > "$scratch/log" 2>&1; then
-        # shellcheck disable=SC2206 # packages are words
-        packages+=($2)
-        needs+=("$3")
-        reason=${reason:-$(tail -n 1 "$scratch/log")}
-    fi
-}
-
-look() {
-    packages=() needs=() reason=
-    is_for build || look_for has_venv "python3 python3-venv" "Python's venv with pip"
-    ! is_for docs || return 0
-    if [ "$system" = Darwin ]; then
-        look_for has_xcode_tools xcode "Xcode's command line tools with C++20"
-        return
-    fi
-    look_for has_compilers g++ "a C++20 compiler"
-    look_for has_make make make
-    look_for has_libclang libclang-dev "libclang with its headers"
-    ! is_for compare lint full || look_for has_protoc "protobuf-compiler libprotobuf-dev" "protoc with its standard definitions"
-    ! is_for lint ci full deploy || look_for has_git git git
-    if is_for compare; then
-        look_for has_java default-jre-headless Java
-        # The jars alone, without a service.
-        look_for has_zookeeper libzookeeper-java ZooKeeper
-        look_for has_ip iproute2 ip
-        look_for has_strace strace strace
-        # Only root can give the nodes file systems of their own.
-        ! is_root || look_for has_mkfs e2fsprogs mkfs.ext4
-    fi
-    if is_for test repeat ci full; then
-        look_for has_dbm python3-gdbm "Python's dbm.gnu"
-        look_for has_ip iproute2 ip
-        look_for has_nft nftables nft
-        look_for has_curl curl curl
-        look_for has_openssl openssl openssl
-    fi
-    # The tests that use these two skip themselves without root.
-    if is_for test repeat ci full && is_root; then
-        # Its service does not start without a configuration file.
-        look_for has_keepalived keepalived keepalived
-        look_for has_mkfs e2fsprogs mkfs.ext4
-    fi
-    ! is_for lint ci full || look_for has_shellcheck shellcheck shellcheck
-    if is_for ci full; then
-        look_for has_pgrep procps pgrep
-        look_for has_patch patch patch
-        look_for has_ansible "ansible-core openssh-client sudo" "Ansible, ssh and sudo"
-        look_for has_systemd "systemd dbus" "systemd and D-Bus"
-        look_for has_pivot_root util-linux-extra pivot_root
-    fi
-    if is_for deploy; then
-        look_for has_mmdebstrap "mmdebstrap debian-archive-keyring xz-utils" mmdebstrap
-        look_for has_mkfs e2fsprogs mkfs.ext4
-        look_for has_ip iproute2 ip
-        look_for has_openssl openssl openssl
-    fi
-    if [ "$arch" = windows ]; then
-        look_for has_wine "wine wine64" Wine
-        look_for has_mingw_tools binutils-mingw-w64-x86-64 "MinGW's binutils"
-    elif is_for wheel dist && [ "$arch" != "$(uname -m)" ]; then
-        look_for has_emulator "qemu-user libc6-$debian_arch-cross binutils-${arch/_/-}-linux-gnu" "qemu-user for $arch"
-    fi
-}
 
 can_be_root() {
     is_root || { [ $may_sudo = yes ] && command -v sudo > /dev/null && { sudo -n true 2> /dev/null || [ -t 0 ]; }; }
@@ -263,57 +128,42 @@ apt_command() {
     fi
 }
 
-join() { # by ", "
-    local text
-    printf -v text '%s, ' "$@"
-    echo "${text%, }"
+rust_version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
+has_rust() {
+    local found
+    found=$(cargo --version | cut -d' ' -f2) && rustc --version &&
+        [ "$(printf '%s\n' "$rust_version" "$found" | sort -t . -k 1,1n -k 2,2n -k 3,3n | head -n 1)" = "$rust_version" ]
 }
 
-why_not=
-look
-if [ ${#packages[@]} -gt 0 ]; then
-    if [ "$system" = Darwin ]; then
-        why_not=$reason
-    elif ! has_apt; then
-        why_not="no apt-get here"
-    elif ! can_be_root; then
-        why_not="no root and no sudo"
-    elif ! apt_install "${packages[@]}"; then
-        why_not="apt-get: $(grep -m 1 '^E:' "$scratch/apt.log" || tail -n 1 "$scratch/apt.log")"
+if ! is_for docs && ! has_rust > /dev/null 2>&1; then
+    if command -v rustup > /dev/null; then
+        cure="rustup default stable && rustup update stable"
+    elif [ -x "${CARGO_HOME:-$HOME/.cargo}/bin/cargo" ]; then
+        cure=". '${CARGO_HOME:-$HOME/.cargo}/env'"
+    else
+        cure="curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh"
     fi
-    look
-    # If the installation succeeded and a check still fails, its output is the reason.
-    why_not=${why_not:-$reason}
-    [ ${#packages[@]} -gt 0 ] || why_not=
+    echo "setup: missing: a Rust toolchain, $rust_version or newer; run: $cure" >&2
+    exit 1
 fi
 
-commands=()
-way_out=
-if ! is_for docs && ! has_rust > "$scratch/rust.log" 2>&1; then
-    wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-    needs+=("a Rust toolchain, $wanted or newer")
-    if command -v rustup > /dev/null; then
-        commands+=("rustup default stable && rustup update stable")
-    elif [ -x "${CARGO_HOME:-$HOME/.cargo}/bin/cargo" ]; then
-        commands+=(". '${CARGO_HOME:-$HOME/.cargo}/env'")
-    else
-        commands+=("curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh")
+if [ "$system" = Darwin ]; then
+    # They contain libclang and make. Without them, `c++` is a program that opens a window.
+    if ! is_for docs && ! xcode-select --print-path > /dev/null 2>&1; then
+        echo "setup: missing: Xcode's command line tools; run: xcode-select --install" >&2
+        exit 1
     fi
-fi
-if [ ${#packages[@]} -gt 0 ] && [ "$system" = Darwin ]; then
-    commands+=("xcode-select --install")
-elif [ ${#packages[@]} -gt 0 ] && has_apt; then
-    commands+=("$(apt_command "${packages[@]}")")
-elif [ ${#packages[@]} -gt 0 ]; then
-    way_out="; install your distribution's packages (docs/install.md names those for the build)"
-fi
-if [ ${#commands[@]} -gt 0 ]; then
-    printf -v text '%s && ' "${commands[@]}"
-    way_out+="; run: ${text% && }"
-fi
-if [ ${#needs[@]} -gt 0 ]; then
-    echo "setup: missing: $(join "${needs[@]}")${why_not:+ ($why_not)}$way_out" >&2
-    exit 1
+elif ! has_apt; then
+    [ -d target ] || echo "setup: this needs what Debian calls ${packages[*]}; docs/install.md names other distributions' packages for the build" >&2
+else
+    missing=()
+    for package in "${packages[@]}"; do
+        [[ $(dpkg-query --show --showformat '${db:Status-Abbrev}' "$package" 2> /dev/null) = *[ih]i* ]] || missing+=("$package")
+    done
+    if [ ${#missing[@]} -gt 0 ] && ! { can_be_root && apt_install "${missing[@]}"; }; then
+        why_not=$(grep -s -m 1 '^E:' "$scratch/apt.log") || why_not="no root and no sudo"
+        echo "setup: going on without ${missing[*]} ($why_not); if the next step fails, run: $(apt_command "${missing[@]}")" >&2
+    fi
 fi
 
 cannot() { # what cannot be installed, its log, the command to run
@@ -411,7 +261,7 @@ fi
 if [ "$what" = compare ] && ! { is_recent_etcd "$cache/etcd/etcd" || is_recent_etcd etcd || fetch_etcd; } > /dev/null 2>&1; then
     echo "setup: cannot get etcd 3.5 or newer from this system's packages; name one with ARGS=\"--etcd PATH\""
 fi
-if is_for repeat ci full && ! cargo nextest show-config version > /dev/null 2>&1; then
+if is_for test repeat ci full && ! cargo nextest show-config version > /dev/null 2>&1; then
     # 0.9.155 cannot be installed: it needs nextest-runner 0.132.0, which the registry lacks.
     cargo_tool cargo-nextest 0.9.154
 fi

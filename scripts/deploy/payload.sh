@@ -25,7 +25,7 @@ add_package "$package" hearth
 git ls-files -z deploy docs examples python ":(glob)*" | xargs -0 cp --parents -t "$payload/hearth"
 
 # The package of the last release, made once by that release's own script. Its programs are a debug build, without their symbols.
-programs=$(env -u HEARTH_PREVIOUS_BIN_DIR scripts/test/find.sh release last)
+programs=$(env -u HEARTH_PREVIOUS_BIN_DIR scripts/test/find.sh release)
 commit=$(basename "$programs" -x86_64)
 if [ ! -e "$programs/hearth.deb" ]; then
     old=$payload/old

@@ -7,8 +7,7 @@
 #        scripts/test/find.sh sshd                         the tree with sshd that the tests' hosts lay over /usr
 #        scripts/test/find.sh programs [dev|release|test]  the directory of hearthd and nsctl, in this profile
 #        scripts/test/find.sh mutants                      that of the programs with injected bugs
-#        scripts/test/find.sh release COMMIT|last          that of one earlier release
-#        scripts/test/find.sh releases                     those of all, from the oldest on, separated by colons
+#        scripts/test/find.sh release                      that of the last release
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
@@ -19,22 +18,15 @@ fail() {
     exit 1
 }
 
-# If the variable is set, prints its directories and exits.
-exit_if_given() { # a variable, the programs that each directory must have
-    local folders folder program
+# If the variable is set, prints its directory and exits.
+exit_if_given() { # a variable, the programs that the directory must have
+    local program
     [ -n "${!1:-}" ] || return 0
-    IFS=: read -ra folders <<< "${!1}"
-    for folder in "${folders[@]}"; do
-        for program in "${@:2}"; do
-            [ -x "$folder/$program" ] || fail "$1 names '$folder', which has no $program; unset it to have one built"
-        done
+    for program in "${@:2}"; do
+        [ -x "${!1}/$program" ] || fail "$1 names '${!1}', which has no $program; unset it to have one built"
     done
-    realpath -s "${folders[@]}" | paste -s -d :
-    exit
+    exec realpath -s "${!1}"
 }
-
-# From the oldest on. A test compares this table with tests/releases.
-released_commits() { grep -oP '\| commit .\K[0-9a-f]+' docs/reference/stability.md; }
 
 # Cargo sets these for a test. Build scripts watch them, so another cargo would compile their crates again.
 unset "${!CARGO_PKG_@}" "${!CARGO_MANIFEST_@}" OUT_DIR
@@ -81,21 +73,9 @@ case ${1:-} in
         scripts/test/mutants.sh "$programs" && echo "$programs"
         ;;
     release)
-        commit=${2:?a commit, or last}
-        if [ -z "${HEARTH_PREVIOUS_BIN_DIR:-}" ]; then
-            [ "$commit" != last ] || commit=$(released_commits | tail -n 1)
-            exec scripts/release/earlier.sh "$commit"
-        fi
-        given=$(scripts/test/find.sh releases | tr : '\n')
-        [ "$commit" != last ] || exec tail -n 1 <<< "$given"
-        grep -m 1 -F "$commit" <<< "$given" ||
-            fail "HEARTH_PREVIOUS_BIN_DIR names no build of $commit; unset it to have one built. make test-ci has only the last release"
-        ;;
-    releases)
         exit_if_given HEARTH_PREVIOUS_BIN_DIR hearthd nsctl
-        for commit in $(released_commits); do
-            scripts/release/earlier.sh "$commit"
-        done | paste -s -d :
+        # A test compares this table with tests/releases.
+        exec scripts/release/earlier.sh "$(grep -oP '\| commit .\K[0-9a-f]+' docs/reference/stability.md | tail -n 1)"
         ;;
     *)
         sed -n 's/^# \(usage: \|       \)/\1/p' scripts/test/find.sh >&2

@@ -31,13 +31,10 @@ esac
 has_part() { [[ " $parts " = *" $1 "* ]]; }
 
 PATH=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/tools/bin:$PATH
-cargo nextest show-config version > /dev/null 2>&1 && has_nextest=yes || has_nextest=no
 [[ ${BUSY:-0} =~ ^(0|[1-9][0-9]?)$ ]] || refuse "invalid BUSY '$BUSY': expected 0 to 99"
 [[ ${CORES:-1} =~ ^[1-9][0-9]{0,2}$ ]] || refuse "invalid CORES '$CORES': expected 1 to 999"
 [[ $rounds =~ ^[1-9][0-9]{0,5}$ ]] || refuse "invalid TIMES '$rounds': expected 1 to 999999"
 [[ ${MINUTES:-1} =~ ^[1-9][0-9]{0,3}$ ]] || refuse "invalid MINUTES '$MINUTES': expected 1 to 9999"
-[ -z "${APPLY_SCENES:-}" ] || refuse "APPLY_SCENES has no effect; use PYTESTS=NAME"
-[[ $has_nextest = yes || $tier${TESTS:-} = quick ]] || refuse "this needs nextest; run: scripts/setup.sh repeat"
 if [ -n "${PARTS:-}" ]; then
     [ -z "${TESTS:-}${PYTESTS:-}" ] || refuse "give either PARTS, or TESTS and PYTESTS"
     read -ra chosen <<< "$PARTS"
@@ -85,12 +82,6 @@ pytest() ( # the name of the part, marks, further options
     done
 )
 
-# Rust's own runner prints times only for a nightly compiler, or with this variable, which the compiler must not see.
-cargo_test() {
-    "${limit[@]}" scripts/test/cargo.sh test --locked --workspace --tests --no-fail-fast \
-        --config 'target."cfg(unix)".runner = "env RUSTC_BOOTSTRAP=1"' -- -Z unstable-options --report-time | tee "$times/$tier-rust.txt"
-}
-
 if has_part dependencies; then
     step "dependencies: licences, sources, bans, advisories"
     cargo-deny --log-level error check licenses sources bans || status=$?
@@ -123,13 +114,13 @@ if has_part rust || has_part python || has_part browser || has_part ansible; the
     if [ "$tier" = ci ]; then
         ! has_part rust || scripts/test/filters.sh
         step "the programs of the last release"
-        # With these, a test that asks for a further build fails.
-        HEARTH_PREVIOUS_BIN_DIR=$(scripts/test/find.sh release last)
+        HEARTH_PREVIOUS_BIN_DIR=$(scripts/test/find.sh release)
+        # A test that asks for the programs with injected bugs fails.
         export HEARTH_PREVIOUS_BIN_DIR HEARTH_MUTANT_BIN_DIR=/only/for/make/test-full
     elif [ "$tier$picked" = full ] && has_part rust; then
         # A test would build them too, but would then starve the others.
-        step "the programs of earlier releases, and those with injected bugs"
-        HEARTH_PREVIOUS_BIN_DIR=$(scripts/test/find.sh releases)
+        step "the programs of the last release, and those with injected bugs"
+        HEARTH_PREVIOUS_BIN_DIR=$(scripts/test/find.sh release)
         HEARTH_MUTANT_BIN_DIR=$(scripts/test/find.sh mutants)
         export HEARTH_PREVIOUS_BIN_DIR HEARTH_MUTANT_BIN_DIR
     fi
@@ -162,7 +153,7 @@ if has_part examples; then
 fi
 if has_part rust; then
     step "the Rust tests"
-    if [ "$has_nextest" = yes ]; then nextest rust "${picked:-all()}"; else cargo_test; fi || status=$?
+    nextest rust "${picked:-all()}" || status=$?
 fi
 if has_part python; then
     step "pytest"

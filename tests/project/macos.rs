@@ -141,16 +141,11 @@ fn a_mac_is_told_what_it_lacks() {
 
     mac.has("xcode-select", "echo no developer directory; exit 2");
     mac.has("c++", "echo > \"$HOME/window\"");
-    mac.has("cargo", "echo cargo 1.99.9");
-    let output = mac.make(&["build"]);
-    let refusal = errors(&output);
-    assert!(!output.status.success());
-    for part in [
-        "(no developer directory)",
-        "a Rust toolchain",
-        "&& xcode-select --install",
-    ] {
-        assert!(refusal.contains(part), "{refusal}");
+    for cure in ["run: xcode-select --install", "a Rust toolchain"] {
+        let output = mac.make(&["build"]);
+        assert!(!output.status.success());
+        assert!(errors(&output).contains(cure), "{output:?}");
+        mac.has("cargo", "echo cargo 1.99.9");
     }
     assert!(!mac.at("window").exists());
 }

@@ -50,45 +50,6 @@ pub(crate) fn over_a_cargo(folder: &Path, text: &str, name: &str) -> Command {
 }
 
 #[test]
-#[ignore = "slow"]
-fn the_library_of_graphics_drivers_is_not_taken_for_libclang() {
-    let folder = tempfile::tempdir().unwrap();
-    let needs = folder.path().join("needs");
-    let compiled = Command::new("c++")
-        .args(["-std=c++20", "-pthread", "-o"])
-        .args([&needs, &script("build/needs.cc")])
-        .arg("-ldl")
-        .output()
-        .unwrap();
-    assert!(compiled.status.success(), "{}", errors(&compiled));
-    let header = folder.path().join("header.h");
-    fs::write(&header, "int a_function(int);\n").unwrap();
-    let libraries = folder.path().join("lib");
-    fs::create_dir(&libraries).unwrap();
-    let look = || {
-        let mut command = Command::new(&needs);
-        command.arg("libclang").arg(&header);
-        command.env("LIBCLANG_PATH", &libraries).output().unwrap()
-    };
-
-    // A file in the format of this machine that is not a library.
-    let other = libraries.join("libclang-cpp.so.14");
-    fs::copy(std::env::current_exe().unwrap(), &other).unwrap();
-    let found = look();
-    assert!(!found.status.success());
-    assert!(errors(&found).contains("no libclang"), "{}", errors(&found));
-    // The name is right now, but the file must also be loadable.
-    fs::rename(&other, libraries.join("libclang-14.so.14")).unwrap();
-    let found = look();
-    assert!(!found.status.success());
-    assert!(
-        errors(&found).contains("libclang-14.so.14"),
-        "{}",
-        errors(&found)
-    );
-}
-
-#[test]
 fn a_port_that_is_taken_is_told_before_the_build() {
     let listener = TcpListener::bind(hearth_test_support::reserved_addr()).unwrap();
     let port = listener.local_addr().unwrap().port().to_string();
@@ -217,7 +178,7 @@ fn the_finder_names_the_way_out_and_returns_no_stale_programs() {
             "'/nowhere', which has no hearthd",
         ),
         (
-            "releases",
+            "release",
             "HEARTH_PREVIOUS_BIN_DIR",
             "'/nowhere', which has no hearthd",
         ),
@@ -264,6 +225,7 @@ fn the_manual_needs_no_compiler() {
     ] {
         write_program(&folder.path().join(name), &note);
     }
+    write_program(&folder.path().join("dpkg-query"), "echo 'ii '");
     write_program(
         &folder.path().join("python3"),
         "mkdir -p $3/bin && echo '#!/bin/sh' > $3/bin/python && chmod +x $3/bin/python",
@@ -278,39 +240,52 @@ fn the_manual_needs_no_compiler() {
     assert_eq!(fs::read_to_string(log).unwrap(), expected);
 }
 
-/// Runs the set-up on a machine that has Rust and none of the packages. Returns its error.
+/// Runs the set-up on a machine that has Rust and, of the packages, only make. Returns its messages.
 fn missing_on_a_bare_machine(purpose: &str, user_id: u32, has_apt: bool) -> String {
     let folder = tempfile::tempdir().unwrap();
-    let basics = "bash cat cksum cut basename dirname grep head mktemp rm sed sort tail uname";
+    let basics =
+        "bash cat cksum cut basename dirname grep head mkdir mktemp rm sed sort tail uname";
     for name in basics.split(' ') {
         symlink(tool("test", name), folder.path().join(name)).unwrap();
     }
     write_program(&folder.path().join("id"), &format!("echo {user_id}"));
     write_program(&folder.path().join("cargo"), "echo cargo 1.100.0");
     write_program(&folder.path().join("rustc"), "");
-    // The set-up also looks into /usr/sbin, where the real ones may be.
-    for name in ["ip", "nft", "keepalived", "mkfs.ext4"] {
-        write_program(&folder.path().join(name), "exit 127");
-    }
     if has_apt {
         write_program(&folder.path().join("apt-get"), "exit 1");
+        write_program(
+            &folder.path().join("dpkg-query"),
+            "[ $4 = make ] && echo 'ii '",
+        );
     }
-    let mut command = Command::new(script("setup.sh"));
+    // A clone in which nothing was built yet.
+    let clone = folder.path().join("clone");
+    fs::create_dir_all(clone.join("scripts")).unwrap();
+    for name in [
+        "scripts/setup.sh",
+        "scripts/requirements",
+        "scripts/test",
+        "Cargo.toml",
+    ] {
+        symlink(script("..").join(name), clone.join(name)).unwrap();
+    }
+    let mut command = Command::new(clone.join("scripts/setup.sh"));
     command.args([purpose, "--no-sudo"]).env_clear();
     command
         .env("PATH", folder.path())
         .env("HOME", folder.path());
     let output = command.output().unwrap();
-    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    // A compiler may come from elsewhere, but the tests' Python cannot be made.
+    assert_eq!(output.status.success(), purpose == "build", "{output:?}");
     errors(&output)
 }
 
 #[test]
 fn the_set_up_advises_apt_only_where_there_is_one() {
     let said = missing_on_a_bare_machine("build", 1000, true);
-    assert!(said.contains("apt-get install -y g++ make"), "{said}");
+    assert!(said.contains("install -y g++ libclang-dev"), "{said}");
     let said = missing_on_a_bare_machine("build", 1000, false);
-    assert!(said.contains("a C++20 compiler, make"), "{said}");
+    assert!(said.contains("g++ make libclang-dev"), "{said}");
     assert!(said.contains("docs/install.md"), "{said}");
     assert!(!said.contains("apt-get install"), "{said}");
 }

@@ -40,10 +40,6 @@ fn a_failure_in_any_part_fails_the_test_command() {
         ("nextest?run*", 101),
         ("*--doc*", 101),
         ("*pytest*", 101),
-        // `cargo test` runs the tests if there is no nextest, and only then.
-        ("nextest*|install*", 0),
-        ("nextest*|test*--tests*", 101),
-        ("test*--tests*", 0),
     ] {
         let text = format!("case $* in {failing}) exit 101 ;; esac\n");
         let output = quick_tests(folder.path(), &text).output().unwrap();
@@ -94,11 +90,9 @@ fn a_wrong_choice_of_tests_is_refused() {
     for (variable, value, expected) in [
         ("PARTS", "rust pyton", "invalid part 'pyton'"),
         ("PARTS", " ", "invalid part ''"),
-        ("TESTS", "test(a)", "needs nextest"),
         ("CORES", "0", "invalid CORES '0': expected 1 to"),
-        ("APPLY_SCENES", "bad_input", "use PYTESTS="),
     ] {
-        let mut command = quick_tests(folder.path(), "[ $1 != nextest ]");
+        let mut command = quick_tests(folder.path(), "");
         let output = command.env(variable, value).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{output:?}");
         assert!(errors(&output).contains(expected), "{output:?}");
@@ -142,18 +136,16 @@ fn each_recorded_seed_is_run_and_a_failure_says_how_to_repeat_it() {
 }
 
 #[test]
-fn asking_for_one_release_builds_no_other() {
+fn only_the_last_release_is_built() {
     let folder = tempfile::tempdir().unwrap();
     let page = read("docs/reference/stability.md");
     let (_, last) = page.rsplit_once("| commit `").unwrap();
     let (last, _) = last.split_once('`').unwrap();
     write_program(&folder.path().join("git"), "echo $4 >&2; exit 1");
-    for (wanted, commit) in [("last", last), ("c15e71a", "c15e71a")] {
-        let mut command = with_runners(folder.path(), "", "find.sh");
-        let said = errors(&command.args(["release", wanted]).output().unwrap());
-        assert!(said.starts_with(&format!("{commit}^{{commit}}")), "{said}");
-        assert_eq!(said.matches("{commit}").count(), 1, "{said}");
-    }
+    let mut command = with_runners(folder.path(), "", "find.sh");
+    let said = errors(&command.arg("release").output().unwrap());
+    assert!(said.starts_with(&format!("{last}^{{commit}}")), "{said}");
+    assert_eq!(said.matches("{commit}").count(), 1, "{said}");
 }
 
 #[test]

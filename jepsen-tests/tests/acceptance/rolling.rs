@@ -1,14 +1,14 @@
 //! Rolling restarts: every node is stopped and started again, one after the other, and no call fails.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hearth_cli::{ClientError, Record, Registry};
 use hearth_jepsen_tests::client::{Client, NO_ADDRESS, Recorder};
-use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT};
+use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT, until};
 use hearth_jepsen_tests::load::{Load, Pattern, failures, longest_gap};
 use hearth_jepsen_tests::node::Settings;
+use hearth_jepsen_tests::volume::Volume;
 
 use crate::support::{alone, amount, assert_linearizable, figure, patient};
 
@@ -79,62 +79,181 @@ async fn a_rolling_restart_fails_no_call() {
     restart_all(&mut cluster, amount(1, 5), None).await;
 }
 
+/// Returns `new` with the programs of the last release.
+fn of_last_release(new: &Settings) -> Settings {
+    let mut old = new.clone();
+    old.programs = hearth_test_support::last_release();
+    old
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_cluster_of_the_last_release_is_upgraded_node_by_node() {
-    upgrade_from(vec![hearth_test_support::release("last")]).await;
+    let _alone = alone().await;
+    let new = patient();
+    let mut cluster = Cluster::found("upgrade", 5, of_last_release(&new))
+        .await
+        .unwrap();
+    cluster.settings().programs = new.programs.clone();
+    let mut client = Client::new(0, cluster.endpoints(), &Arc::default());
+    let held = hold(&mut client, "held").await.unwrap();
+    let mut tokens = vec![held.fencing_token().unwrap()];
+    tokio::select! {
+        () = restart_all(&mut cluster, 1, Some(&new)) => {}
+        () = keep(&mut client, &held, &mut tokens) => {}
+    }
+    client.move_on();
+    let last = hold(&mut client, "turns").await.unwrap();
+    tokens.extend(last.fencing_token());
+    assert!(tokens.is_sorted_by(|one, other| one < other), "{tokens:?}");
+    let now = Registry::on(client.connection().await.unwrap())
+        .get("held")
+        .await;
+    assert_eq!(now.unwrap().fencing_token(), held.fencing_token());
+}
+
+/// A cluster of the last release that has never had a lease runs under rules 2.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_cluster_without_leases_is_upgraded_while_leaders_die_and_goes_back() {
+    let _alone = alone().await;
+    let new = patient();
+    let old = of_last_release(&new);
+    let mut cluster = Cluster::found("upgrade from rules 2", 3, old.clone())
+        .await
+        .unwrap();
+    let recorder = Arc::new(Recorder::default());
+    let clients = (0..6).map(|client| cluster.endpoints_from(client % 3 + 1));
+    let pattern = Pattern {
+        names_per_client: 1_000_000,
+        lookups: 1,
+        rest: Duration::from_millis(5),
+    };
+    let load = Load::start(&recorder, clients.collect(), pattern);
+    let mut client = Client::new(0, cluster.endpoints(), &Arc::default());
+    let mut tokens = Vec::new();
+    for settings in [&new, &old] {
+        for number in cluster.numbers() {
+            cluster.node(number).settings = settings.clone();
+            let leader = cluster.leader().await.unwrap();
+            for killed in [number, leader] {
+                cluster.kill(&[killed]);
+                cluster.start(&[killed]).unwrap();
+                cluster
+                    .node(killed)
+                    .wait_until_it_serves(RECOVERY_TIMEOUT)
+                    .await
+                    .unwrap();
+                cluster
+                    .wait_until_healthy(killed, RECOVERY_TIMEOUT)
+                    .await
+                    .unwrap();
+            }
+            // Nodes of both releases propose their own commands for these.
+            for at in cluster.numbers() {
+                succeed(&cluster, at, "register gone.1 PYRO:o@h:1").await;
+                succeed(&cluster, at, "--yes removematching gone").await;
+                assert!(
+                    !succeed(&cluster, at % 3 + 1, "list gone")
+                        .await
+                        .contains("gone.1")
+                );
+            }
+        }
+        client.move_on();
+        tokens.push(
+            hold(&mut client, "turns")
+                .await
+                .unwrap()
+                .fencing_token()
+                .unwrap(),
+        );
+    }
+    load.stop().await;
+    assert!(tokens[0] < tokens[1], "{tokens:?}");
+    assert_linearizable(&recorder.operations());
+    cluster.same_state(1, RECOVERY_TIMEOUT).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn clusters_of_older_releases_are_upgraded_node_by_node() {
-    let mut older = hearth_test_support::releases();
-    older.pop();
-    assert!(!older.is_empty(), "HEARTH_PREVIOUS_BIN_DIR names only one");
-    upgrade_from(older).await;
-}
-
-async fn upgrade_from(previous: Vec<PathBuf>) {
+async fn a_cluster_with_nearly_full_disks_is_upgraded_and_still_removes_names() {
+    if let Some(reason) = Volume::why_not() {
+        return hearth_test_support::skipped(reason);
+    }
     let _alone = alone().await;
-    let mut lease_release_count = 0;
-    for folder in previous {
-        eprintln!("from {}", folder.display());
-        let new = patient();
-        let mut old = new.clone();
-        old.programs = folder;
-        let mut cluster = Cluster::found("upgrade", 5, old).await.unwrap();
-        cluster.settings().programs = new.programs.clone();
-        let mut client = Client::new(0, cluster.endpoints(), &Arc::default());
-        // The first two releases have no leases.
-        if cluster
-            .nsctl(1, &["lease", "grant", "2"])
+    let mut new = patient();
+    new.volume_len = Some(512 << 20);
+    let mut cluster = Cluster::found("upgrade with full disks", 3, of_last_release(&new))
+        .await
+        .unwrap();
+    for name in [
+        "kept", "one.1", "one.2", "one.3", "some.1", "some.2", "some.3",
+    ] {
+        succeed(&cluster, 1, &format!("register {name} PYRO:o@h:1")).await;
+    }
+    for node in cluster.nodes() {
+        node.volume().unwrap().fill(30 << 20).unwrap();
+    }
+    let is_refused = async |cluster: &Cluster, at| {
+        let ran = cluster
+            .nsctl(at, &["register", "kept", "PYRO:o@h:2"])
+            .await
+            .unwrap();
+        let ran = ran.printed + &ran.errors;
+        ran.contains("disk full").then_some(()).ok_or(ran)
+    };
+    for number in cluster.numbers() {
+        until("a refusal", RECOVERY_TIMEOUT, || {
+            is_refused(&cluster, number)
+        })
+        .await
+        .unwrap();
+        cluster.node(number).settings = new.clone();
+        cluster
+            .node(number)
+            .restart(RECOVERY_TIMEOUT)
+            .await
+            .unwrap();
+        succeed(&cluster, number, &format!("remove one.{number}")).await;
+        succeed(
+            &cluster,
+            number,
+            &format!("--yes removematching s.me.{number}"),
+        )
+        .await;
+    }
+    let listed = succeed(&cluster, 1, "list").await;
+    assert!(
+        listed.contains("kept") && !listed.contains("one.") && !listed.contains("some."),
+        "{listed}"
+    );
+    for node in cluster.nodes() {
+        node.volume().unwrap().clear().unwrap();
+    }
+    cluster
+        .wait_until_healthy(1, RECOVERY_TIMEOUT)
+        .await
+        .unwrap();
+    let mut client = Client::new(0, cluster.endpoints(), &Arc::default());
+    assert!(
+        hold(&mut client, "held")
             .await
             .unwrap()
-            .code
-            != Some(0)
-        {
-            restart_all(&mut cluster, 1, Some(&new)).await;
-            continue;
-        }
-        let held = hold(&mut client, "held").await.unwrap();
-        let mut tokens = vec![held.fencing_token().unwrap()];
-        tokio::select! {
-            () = restart_all(&mut cluster, 1, Some(&new)) => {}
-            () = keep(&mut client, &held, &mut tokens) => {}
-        }
-        client.move_on();
-        let last = hold(&mut client, "turns").await.unwrap();
-        tokens.extend(last.fencing_token());
-        assert!(tokens.is_sorted_by(|one, other| one < other), "{tokens:?}");
-        let now = Registry::on(client.connection().await.unwrap())
-            .get("held")
-            .await;
-        assert_eq!(now.unwrap().fencing_token(), held.fencing_token());
-        lease_release_count += 1;
-    }
-    figure(format!(
-        "a term outlasted the upgrade from {lease_release_count} releases"
-    ));
+            .fencing_token()
+            .is_some()
+    );
+    cluster.same_state(1, RECOVERY_TIMEOUT).await.unwrap();
+}
+
+/// Runs `nsctl` at a node, and returns what it has printed.
+async fn succeed(cluster: &Cluster, number: u64, line: &str) -> String {
+    let ran = cluster
+        .nsctl(number, &Vec::from_iter(line.split(' ')))
+        .await
+        .unwrap();
+    assert_eq!(ran.code, Some(0), "{line}: {}{}", ran.printed, ran.errors);
+    ran.printed
 }
 
 async fn hold(client: &mut Client, name: &str) -> Result<Record, ClientError> {

@@ -66,7 +66,7 @@ fn a_new_database_in_place_of_a_deleted_one_survives_a_kill() {
 #[test]
 #[ignore = "slow"]
 fn the_last_release_opens_the_directory_however_this_build_has_ended() {
-    let program = hearth_test_support::release("last").join("hearthd");
+    let program = hearth_test_support::last_release().join("hearthd");
     let mut random = StdRng::seed_from_u64(hearth_test_support::seed());
     // The longer URIs fill the write buffer, so that several logs are there.
     for uri_len in [0, 100_000] {

@@ -107,16 +107,10 @@ pub fn mutants() -> PathBuf {
     required(ask(&["mutants"])).into()
 }
 
-/// Returns the directories with the programs of the earlier releases, from the oldest on.
+/// Returns the directory with the programs of the last release.
 #[track_caller]
-pub fn releases() -> Vec<PathBuf> {
-    env::split_paths(&required(ask(&["releases"]))).collect()
-}
-
-/// Returns the directory with the programs of the release at this commit, or of the `"last"` one.
-#[track_caller]
-pub fn release(commit: &str) -> PathBuf {
-    required(ask(&["release", commit])).into()
+pub fn last_release() -> PathBuf {
+    required(ask(&["release"])).into()
 }
 
 #[cfg(test)]

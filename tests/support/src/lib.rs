@@ -11,7 +11,7 @@ mod small_disk;
 
 pub use cores::{imitate_cores, thread_count};
 pub use find::{
-    mutants, programs, python, python_minor, python_with, release, releases, tool, try_programs,
+    last_release, mutants, programs, python, python_minor, python_with, tool, try_programs,
     try_python,
 };
 pub use ports::{close_listener, reserved_addr, reserved_addrs, reserved_port};
