@@ -24,6 +24,8 @@
 //! # }
 //! ```
 
+// The load of `nsctl bench` and `make compare`. It changes freely.
+#[doc(hidden)]
 pub mod bench;
 mod client;
 
@@ -34,9 +36,7 @@ pub use hearth_wire as wire;
 
 pub use client::address::{Address, AddressError};
 pub use client::broadcast::{BroadcastAnswer, broadcast_answers};
-pub use client::cluster::{
-    Cluster, ClusterStatus, Health, Member, MemberStatus, Role, SnapshotAbout, SnapshotBegun,
-};
+pub use client::cluster::{Cluster, SnapshotAbout, SnapshotBegun};
 pub use client::config::{
     Config, ConfigError, ConnectOptions, Expected, IpVersion, NS_BCPORT, NS_PORT, Protocol,
     hmac_key, is_pickle, python_int, serializer, variable,
@@ -50,10 +50,13 @@ pub use client::locate::{
 pub use client::name_server::{Filter, IfTaken, Listing, NameServer, Registration, Removal};
 pub use client::nodes::Nodes;
 pub use client::object_ids::{CLUSTER, NAME_SERVER, REGISTRY};
-pub use client::record::{ABSENT, NameHealth, NameQuery, Record, RecordPage, RecordQuery};
-pub use client::registry::{Changes, FoundName, FoundNames, Lease, Registry};
+pub use client::record::{ABSENT, NameHealth, NameQuery, Record, RecordPage};
+pub use client::registry::{Changes, Lease, Registry};
 pub use client::repr::{list_repr, set_repr};
 pub use client::resolve::{resolve, resolve_at};
+pub use client::status::{
+    ClusterStatus, Enforced, FloatingAddress, Health, Member, MemberStatus, NameHealthSummary, Role,
+};
 pub use client::tls_fault::TlsFault;
 pub use client::tls_files::TlsFiles;
 pub use client::undo::{PastChange, RestoredName, SkippedName, Undone};

@@ -62,7 +62,7 @@ const OPTION: &str = "--bcport or --bchost";
 
 /// The reasons for which no client could use this server's reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
+pub(crate) enum Unfit {
     /// The URI is longer than clients read.
     #[error(
         "the URI has {len} bytes, and clients read at most {REPLY_LEN_MAX}; set a shorter name or an address with \
@@ -79,7 +79,7 @@ pub enum Unfit {
 
 /// The reply to a broadcast, fixed or made for each client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reply {
+pub(crate) struct Reply {
     /// Port of the name server.
     port: u16,
     /// The encoded reply. `None` for a server on all interfaces, whose host depends on the client.
@@ -92,7 +92,7 @@ impl Reply {
     ///
     /// # Errors
     /// [`Unfit`] if no client could use the reply.
-    pub fn new(host: Option<&str>, port: u16) -> Result<Self, Unfit> {
+    pub(crate) fn new(host: Option<&str>, port: u16) -> Result<Self, Unfit> {
         let fixed = host.map(|host| encode(host, port)).transpose()?;
         Ok(Self { port, fixed })
     }
@@ -113,7 +113,7 @@ fn encode(host: &str, port: u16) -> Result<Vec<u8>, Unfit> {
 
 /// The UDP responder: one socket for Pyro4 and Pyro5.
 #[derive(Debug)]
-pub struct Responder {
+pub(crate) struct Responder {
     socket: UdpSocket,
     location: String,
     reply: Reply,
@@ -129,7 +129,11 @@ impl Responder {
     /// # Errors
     /// [`NodeError`] with the address and the option that changes it, if the host does not resolve to an IPv4
     /// address or the socket cannot be bound.
-    pub async fn bind(config: &Broadcast, reuse: bool, reply: Reply) -> Result<Self, NodeError> {
+    pub(crate) async fn bind(
+        config: &Broadcast,
+        reuse: bool,
+        reply: Reply,
+    ) -> Result<Self, NodeError> {
         let address = resolve(&config.host, config.port, IpPreference::V4)
             .await?
             .first;
@@ -186,13 +190,13 @@ impl Responder {
     }
 
     /// Returns the address of the socket, with the host as given: `0.0.0.0:9091`.
-    pub fn location(&self) -> &str {
+    pub(crate) fn location(&self) -> &str {
         &self.location
     }
 
     /// Answers requests until `shutdown` turns true or its sender is dropped. Requests that arrive while
     /// `can_serve` returns false are ignored.
-    pub async fn serve(
+    pub(crate) async fn serve(
         mut self,
         can_serve: impl Fn() -> bool + Send,
         mut shutdown: watch::Receiver<bool>,

@@ -19,18 +19,20 @@
 //!
 //! To keep the names in your own store, use [`config::CustomStore`], as `examples/own_store.rs` does.
 
-#[path = "deprecated/args.rs"]
-pub mod args;
-pub mod discovery;
+// The rest of `hearthd`, and what tests drive without a process. It changes freely.
+#[doc(hidden)]
 pub mod legacy;
+#[doc(hidden)]
 pub mod logging;
+#[doc(hidden)]
 pub mod offline;
+#[doc(hidden)]
 pub mod pyro;
 
 mod autoclean;
 mod backups;
 mod credentials;
-mod deprecated;
+mod discovery;
 mod error;
 mod health;
 mod http;

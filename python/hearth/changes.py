@@ -51,8 +51,6 @@ class Watch(Iterator[Change]):
         self._is_closed = threads.Event()
         self._connection: Connection | None = None
         self._stream_id = ""
-        #: False at a node of an earlier release, which sends no ``progress`` items.
-        self._has_progress = True
         log.debug("watching the names that start with %r", prefix)
 
     def __next__(self) -> Change:
@@ -92,20 +90,15 @@ class Watch(Iterator[Change]):
             raise
         if self._is_closed.is_set():
             return None
-
-        def patience() -> float:
-            return min(2 * _CHECK_INTERVAL, max(deadline - time.monotonic(), _PAUSE))
+        patience = min(2 * _CHECK_INTERVAL, max(deadline - time.monotonic(), _PAUSE))
 
         def on_silence() -> None:
             if time.monotonic() >= deadline:
                 raise _TimeIsUp
-            if self._has_progress:
-                raise NodeFailure("no response")
-            nodes.confirm(connection.endpoint, _CHECK_INTERVAL)
-            connection.channel.socket.settimeout(patience())
+            raise NodeFailure("no response")
 
         try:
-            item = connection.call("Pyro.Daemon", "get_next_stream_item", [self._stream_id], {}, patience(), on_silence)
+            item = connection.call("Pyro.Daemon", "get_next_stream_item", [self._stream_id], {}, patience, on_silence)
             nodes.rotation.learn_from(connection.endpoint)
             return dict(item)
         except NodeFailure as failure:
@@ -119,18 +112,11 @@ class Watch(Iterator[Change]):
         return None
 
     def _open(self, search: Search, endpoint: Endpoint) -> Connection:
-        def open_with(*progress: float) -> tuple[Connection, Any]:
-            connection, args = self._nodes.take(endpoint, search.patience), [self._prefix, self.revision, *progress]
-            self._has_progress = bool(progress)
-            return connection, connection.call(REGISTRY, "watch", args, {}, search.patience)
-
         # A node without a majority may open a stream, which then stays silent.
         if endpoint not in search.failures:
             self._nodes.confirm(endpoint, search.patience)
-        try:
-            connection, stream = open_with(_CHECK_INTERVAL)
-        except TypeError:
-            connection, stream = open_with()
+        connection = self._nodes.take(endpoint, search.patience)
+        stream = connection.call(REGISTRY, "watch", [self._prefix, self.revision, _CHECK_INTERVAL], {}, search.patience)
         # Pyro's iterator would make a call when it is dropped, to a node that may hang.
         stream.proxy = None
         self._connection, self._stream_id = connection, stream.streamId

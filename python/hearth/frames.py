@@ -159,7 +159,7 @@ class Frame(NamedTuple):
     @property
     def refuses_check(self) -> bool:
         """True for an error by which a node says that it lacks a call, or that the client may not make it."""
-        return bool(self.header.flags & _EXCEPTION) and not re.search(rb"unknown lease: |too many ", self._head())
+        return bool(self.header.flags & _EXCEPTION) and not re.search(rb"too many ", self._head())
 
     def ping(self) -> Frame:
         """Returns a ping with the body of this handshake, for which the client's signature holds."""

@@ -60,9 +60,9 @@ class LastHolder:
 
 def _seconds_of(nodes: Nodes, search: Search, lease: str) -> float | None:
     """Returns the duration of a lease, or ``None`` if it is not listed."""
-    # Leases are listed in the order of their ids. Release 0.3.0 lists none.
+    # Leases are listed in the order of their ids. The rules may deny this client the list.
     before = f"{max(int(lease, 16) - 1, 0):032x}"
-    with contextlib.suppress(AttributeError, nodes.pyro.errors.NamingError):
+    with contextlib.suppress(nodes.pyro.errors.NamingError):
         for listed in nodes.read(search, REGISTRY, "leases", before, 1)["leases"]:
             if listed["id"] == lease:
                 return float(listed["seconds"])

@@ -39,8 +39,6 @@ _RIVAL_TIMEOUT = 0.5
 #: Seconds between two looks at the clock while a thread waits for the end of a term. No timer counts a suspend.
 _STEP = 0.25
 _CONFLICT = "conflict: "
-#: More than the commands in one log entry, whose position is the second part of a revision.
-_POSITION_COUNT = 1000
 
 #: The claims of this process, each with its handle.
 _claims: dict[_Claim, weakref.ref[_Holder]] = {}
@@ -144,7 +142,7 @@ class Election(_Holder, Term):
         claim.next_lease = new_lock_lease(claim.name)
         record = _win(claim, math.inf if self._timeout is None else seconds("timeout", self._timeout, 0))
         lost, changes = _Lost(claim.valid_until), claim.watch(record["revision"])
-        self.token, self.lost = _token(record), lost
+        self.token, self.lost = int(record["token"]), lost
         claim.start(lambda: _keep_elected(claim, record, lost))
         claim.start(lambda: _watch_elected(claim, record, changes, lost))
         return record
@@ -203,12 +201,6 @@ def elect(
     with ``standby``.
     """
     return Election(name, uri, metadata, ttl, ns, timeout)
-
-
-def _token(record: Record) -> int:
-    """Returns the fencing token of a registration. With a server that sends none, it follows from the revision."""
-    index, position = record["revision"].split(".")
-    return int(record.get("token") or int(index) * _POSITION_COUNT + int(position))
 
 
 class _Claim:
@@ -301,12 +293,8 @@ class _Claim:
             try:
                 lease = grant(self.name, wanted)
             except TypeError:
-                # A node of 0.8.0 takes no id, and an earlier one no name. After a lost response, the name would make
-                # this program give way to itself.
-                try:
-                    lease = grant() if was_in_doubt else grant(self.name)
-                except TypeError:
-                    lease = grant()
+                # A node of 0.8.0 takes no id. After a lost response, the name would make this program give way to itself.
+                lease = grant() if was_in_doubt else grant(self.name)
         except self.errors.PyroError as error:
             self._is_in_doubt = was_in_doubt or str(error).startswith(OUTCOME_UNKNOWN)
             raise

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 import sys
 import tempfile
 from pathlib import Path
@@ -12,6 +13,9 @@ from . import proxy
 from .platform import SUFFIX
 from .programs import program
 from .version import __version__
+
+#: The seconds in each unit of a duration.
+_UNITS = {"ms": 0.001, "": 1, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400}
 
 #: The names of Pyro's programs, each with the program that takes its place and behaves as its name says.
 _NAMES = {
@@ -64,7 +68,7 @@ def main(arguments: list[str] | None = None) -> int:
     command.add_argument(
         "--timeout",
         metavar="SECONDS",
-        type=float,
+        type=_seconds,
         default=proxy.TIMEOUT,
         help="how long a call waits while no node serves (default: %(default)g)",
     )
@@ -81,6 +85,15 @@ def main(arguments: list[str] | None = None) -> int:
     except OSError as error:
         print(f"hearth-ns: {error}", file=sys.stderr)
         return 1
+
+
+def _seconds(text: str) -> float:
+    """Parses a number of seconds, or a duration with one of the units that ``nsctl`` takes most often."""
+    found = re.fullmatch(r"\s*(.*?)\s*(ms|s|min|m|h|d|)\s*", text)
+    try:
+        return float(found[1]) * _UNITS[found[2]] if found else float(text)
+    except ValueError:
+        raise argparse.ArgumentTypeError(f"invalid duration {text!r}: expected one such as 30, 90s or 10m") from None
 
 
 def link(directory: Path, force: bool = False) -> int:

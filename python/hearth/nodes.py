@@ -163,11 +163,8 @@ class Nodes:
         levels = self.rotation.check_levels
         for level in range(levels.get(endpoint, 0), len(MAJORITY_CHECKS)):
             levels[endpoint] = level
-            try:
+            with contextlib.suppress(self.pyro.errors.NamingError, AttributeError):
                 return self._probe(endpoint, patience, *MAJORITY_CHECKS[level])
-            except (self.pyro.errors.NamingError, AttributeError) as error:
-                if str(error).startswith("unknown lease: "):
-                    return
 
     def _probe(self, endpoint: Endpoint, patience: float, target: str, method: str, args: Sequence[Any]) -> None:
         is_new = not self._idle.get(endpoint)

@@ -21,8 +21,8 @@ REGISTRY = "Hearth.Registry"
 CLUSTER = "Hearth.Cluster"
 
 #: Calls that test a node for its majority, whatever its read mode. A client uses the first that the node does not
-#: refuse: an earlier release needs a majority to say that a lease is unknown, and Pyro's own server can only count.
-MAJORITY_CHECKS = [(CLUSTER, "ping", ()), (REGISTRY, "renew_lease", ("0" * 32,)), (NAME_SERVER, "count", ())]
+#: refuse: Pyro's own server can only count.
+MAJORITY_CHECKS = [(CLUSTER, "ping", ()), (NAME_SERVER, "count", ())]
 
 #: The start of the error for a client that lacks a right.
 DENIED = "denied: "
@@ -66,7 +66,7 @@ class Rotation:
         self.remark = ""
         #: Identifies the registry of the given nodes.
         self.run: str | None = None
-        #: The ``--reads`` of the given node that has answered last, if its release tells it.
+        #: The ``--reads`` of the given node that has answered last.
         self._reads: str | None = None
         self._learns_members = learns_members
         #: The position in :data:`MAJORITY_CHECKS` of the call that each node has accepted.
@@ -75,8 +75,6 @@ class Rotation:
         self._learned: dict[int, Endpoint] = {}
         #: The membership, once each of its voters has reported its address.
         self._complete: object = None
-        #: True once a node was older than 0.6.0, and could only tell all members.
-        self._is_older = False
         self._learning_due = -math.inf
         self._current: Endpoint | None = None
         self._failed_at: dict[Endpoint, float] = {}
@@ -163,7 +161,7 @@ class Rotation:
         """Raises :exc:`NodeFailure` unless the node that ``ask`` calls can replace the given ones."""
         try:
             page = ask(REGISTRY, "events")
-            run, reads = page["run"], page.get("reads")
+            run, reads = page["run"], page["reads"]
         except Exception as error:
             reraise_interruption(error)
             raise NodeFailure(f"it does not tell its cluster: {error}") from None
@@ -177,7 +175,7 @@ class Rotation:
         if self.run not in (None, page["run"]):
             log.warning("another registry answers at %s, and is used from now on", endpoint)
             self._learned, self._complete = {}, None
-        self.run, self._reads = page["run"], page.get("reads")
+        self.run, self._reads = page["run"], page["reads"]
 
     def _try_to_learn(self, endpoint: Endpoint) -> None:
         try:
@@ -196,20 +194,9 @@ class Rotation:
         if page["run"] == self.run and self._learns_members:
             self._learn_members(endpoint)
 
-    def _members(self, endpoint: Endpoint) -> Any:
-        assert self._ask is not None
-        if not self._is_older:
-            try:
-                return self._ask(endpoint, CLUSTER, "members", _LEARNED_COUNT_MAX)
-            except (TypeError, ValueError):
-                self._is_older = True
-        return self._ask(endpoint, CLUSTER, "members")
-
     def _learn_members(self, endpoint: Endpoint) -> None:
         assert self._ask is not None
-        # A learner often reads more weakly than the voters, which earlier releases do not tell.
-        members = [member for member in self._members(endpoint) if member["voter"] or self._reads]
-        members = sorted(members, key=lambda member: not member["voter"])[:_LEARNED_COUNT_MAX]
+        members = self._ask(endpoint, CLUSTER, "members", _LEARNED_COUNT_MAX)[:_LEARNED_COUNT_MAX]
         if members == self._complete:
             return
         # The status takes seconds while a member is silent, and lacks its address. Most members share one port.
@@ -220,12 +207,7 @@ class Rotation:
             if member["peer_addr"]
         }
         self._learned = dict(learned)
-        if not learned:
-            reports = []
-        elif self._is_older:
-            reports = self._ask(endpoint, CLUSTER, "status")["members"]
-        else:
-            reports = self._ask(endpoint, CLUSTER, "addresses")
+        reports = self._ask(endpoint, CLUSTER, "addresses") if learned else []
         for report in reports:
             with contextlib.suppress(ValueError):
                 (reported,) = parse_endpoints(report["ns_addr"] or "", port)

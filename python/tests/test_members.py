@@ -21,8 +21,6 @@ from faults import (
     single_node,
     stock_proxy,
 )
-from prerequisites import release
-from processes import needs
 from test_start_ns import wait_until
 
 import hearth
@@ -125,23 +123,3 @@ def test_the_proxy_warns_of_an_endpoint_that_it_cannot_reach():
     nowhere = f"127.0.0.1:{reserved_port()}"
     with proxy_for(nowhere) as proxy:
         assert f"{nowhere} fails" in Background(proxy.process.stderr.readline).result()
-
-
-@needs("nsctl lock")
-@pytest.mark.full
-def test_the_clients_work_with_the_first_release_that_has_leases(monkeypatch):
-    nsctl = hearth.program("nsctl")
-    monkeypatch.setenv("HEARTH_BIN_DIR", release("c15e71a"))
-    with hearth.Cluster() as old:
-        first, second = followers(old)
-        ns = learned(hearth.connect(first, timeout=PATIENCE))
-        since = ns.events()["revision"]
-        with hearth.elect("a", URI, 600, ns) as term:
-            standby = Background(hearth.elect("a", URI, 600, ns).start)
-            first.kill()
-            assert not term.lost.wait(5)
-        standby.result().close()
-        command = [nsctl, "--endpoints", second.location]
-        token = int(subprocess.check_output([*command, "lock", "a", "--", "printenv", "FENCING_TOKEN"]))
-        assert term.token < standby.result().token < token
-        assert b"register" in subprocess.check_output([*command, "watch", "--since", since, "--count", "1"])

@@ -165,13 +165,13 @@ def test_a_client_gets_no_head_start_for_a_name_that_it_may_not_take(contest: Co
     assert contest.grant("b") and contest.grant("b")
 
 
-def test_a_standby_takes_over_at_a_node_of_an_earlier_release(
+def test_a_standby_takes_over_at_a_node_of_the_last_release(
     contest: Contest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write = Nodes.write
 
     def as_earlier(nodes: Nodes, search: Any, target: str, method: str, *args: Any, **kwargs: Any) -> Any:
-        surplus = [None] if method == "grant_lease" and len(args) > 1 else []
+        surplus = [None] if method == "grant_lease" and len(args) > 2 else []
         return write(nodes, search, target, method, *args, *surplus, **kwargs)
 
     monkeypatch.setattr(Nodes, "write", as_earlier)

@@ -13,7 +13,6 @@ from datetime import datetime
 
 import pytest
 from faults import OTHER_URI, PATIENCE, URI, errors, followers, hung, single_node, stock_proxy
-from prerequisites import release
 from test_start_ns import wait_until
 
 import hearth
@@ -254,20 +253,17 @@ def test_each_change_has_a_line_with_its_revision_in_the_audit_log(tmp_path):
     assert [(it["removal"], it["result"]) for it in lines if it["action"] == "undo"] == [(removal, "ok")]
 
 
-def test_the_history_has_times_and_scripts_get_the_columns_that_they_know():
+def test_the_history_has_times_also_in_a_pipe():
     with single_node() as node:
         ns, registry = proxies(node)
         ns.register("a", URI)
         ns.remove("a")
         timed = registry.history("a", times=True)
         assert all(re.fullmatch(TIME, it.pop("changed_at")) for it in timed) and timed == registry.history("a")
-        rows = [line.split() for line in nsctl(node, "history", "a").stdout.splitlines()]
-        assert rows == [["REVISION", "EVENT", "URI", "METADATA"], *([it["revision"], it["event"], URI] for it in timed)]
-        screen, terminal = os.openpty()
-        nsctl(node, "history", "a", stdout=terminal)
-        os.close(terminal)
-        with open(screen) as shown:
-            lines = [shown.readline() for _ in range(4)]
+        lines = nsctl(node, "history", "a").stdout.splitlines()
+        assert [it.split()[1:] for it in lines[1:3]] == [[it["revision"], it["event"], URI] for it in timed]
+        # The manual of 0.8.0 shows this option.
+        assert nsctl(node, "history", "--times", "a").stdout.splitlines() == lines
         assert re.match(TIME, lines[1]) and re.match(TIME, lines[2])
         assert f"nsctl undo {timed[0]['revision']}" in lines[3]
 
@@ -278,7 +274,7 @@ def test_the_question_and_the_dry_run_show_what_a_pattern_would_remove():
         names = ["a\n\x1b[2J", *(f"b{number:02}" for number in range(12))]
         fill(ns, names)
         shown = nsctl(node, "removematching", ".", answer="n\n").stderr.splitlines()
-        assert shown[:3] == ["The pattern matches 13 names:", r"  a\n\x1b[2J", "  b00"] and "3 more" in shown[11]
+        assert shown[:3] == ["The pattern matches 13 names:", r"  a\n\u{1b}[2J", "  b00"] and "3 more" in shown[11]
         for pattern, expected in ("", []), ("Pyro", []), ("b1", names[-2:]), (".", names[:-2]):
             found = nsctl(node, "--yes", "-o", "json", "removematching", "--dry-run", pattern)
             assert json.loads(found.stdout)["matching"] == expected and ns.remove(regex=pattern) == len(expected)
@@ -328,37 +324,6 @@ def test_init_puts_each_audit_log_where_its_node_may_write(tmp_path):
         plan.write_text(text.replace("audit.jsonl", file))
         done = nsctl(None, "cluster", "update", tmp_path / "package")
         assert ("would not start" in done.stdout + done.stderr) == is_refused
-
-
-@pytest.mark.full
-def test_release_0_5_0_and_this_one_read_each_others_history(tmp_path, monkeypatch):
-    @contextlib.contextmanager
-    def earlier():
-        with contextlib.ExitStack() as stack:
-            with monkeypatch.context() as patch:
-                patch.setenv("HEARTH_BIN_DIR", release("08849d7c"))
-                node = stack.enter_context(single_node(*storage))
-            yield node
-            node.stop()
-
-    storage = ("-s", f"rocksdb:{tmp_path}/names")
-    with single_node(*storage) as node:
-        ns, registry = proxies(node)
-        fill(ns, "ab")
-        ns.remove("a")
-        events = registry.events("0.0")["events"]
-        node.stop()
-    with earlier() as node:
-        ns, registry = proxies(node)
-        assert registry.events("0.0")["events"] == events
-        ns.remove("b")
-        assert re.search(r"unknown +\S+ +remove", nsctl(node, "history", "--times", "b").stdout)
-        assert "undo" in nsctl(node, "--yes", "undo", last(registry, "a"), code=1).stderr
-    with single_node(*storage) as node:
-        ns, registry = proxies(node)
-        assert "before 0.6.0" in nsctl(node, "--yes", "undo", last(registry, "b"), code=4).stderr
-        registry.undo(last(registry, "a"))
-        assert list(state(ns)) == ["a"]
 
 
 def undo_since(node, since, *words, **options):
@@ -462,7 +427,7 @@ def test_removals_that_the_history_cannot_tell_exactly_are_refused(tmp_path):
         fill(ns, "ab")
         ns.remove("a")
         assert "begins with 'a*'" in refused(node, "1h", "--prefix", "a*")
-        for text in "", "10", "soon", "10 parsecs", "9" * 30 + "h":
+        for text in "", "1798832190425015", "soon", "10 parsecs", "9" * 30 + "h":
             assert re.search(f"invalid revision '{text}'.*10m", refused(node, text, code=1))
         assert "another registry" in refused(node, "10.5")
         for words in ["1.0", "--since", "1h"], ["1.0", "--prefix", "a"], [], ["--since", "1h", "--prefix", ""]:

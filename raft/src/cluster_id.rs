@@ -36,7 +36,6 @@ static IS_CLOCK_STOPPED: AtomicBool = AtomicBool::new(false);
 
 /// Makes the ids of all clusters that this process founds from now on independent of the time. For a simulation, whose
 /// runs must repeat exactly.
-#[doc(hidden)]
 pub fn stop_wall_clock() {
     IS_CLOCK_STOPPED.store(true, Ordering::Relaxed);
 }

@@ -16,6 +16,8 @@
 //! | 1 | builds for one node: a member had two addresses, both empty |
 //! | 2 | 0.1 |
 
+pub(crate) mod earlier;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -24,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use hearth_storage::{Action, Command, Edit, HealthMark, LeaseCommand, Term};
 
+use self::earlier::{Identity1, MembershipRecord1};
 use crate::types::{
     LeaderId, LogEntry, LogId, Member, Membership, NumberedCommand, Payload, Proposal,
     StoredMembership, Vote,
@@ -139,27 +142,6 @@ struct MembershipRecord {
     nodes: BTreeMap<u64, Member>,
 }
 
-/// [`MembershipRecord`] in layout 1.
-#[derive(Deserialize)]
-struct MembershipRecord1 {
-    configs: Vec<BTreeSet<u64>>,
-    nodes: BTreeMap<u64, (String, String)>,
-}
-
-impl From<MembershipRecord1> for MembershipRecord {
-    fn from(record: MembershipRecord1) -> Self {
-        let member = |(peer_addr, _): (String, String)| Member {
-            peer_addr,
-            ..Member::default()
-        };
-        let nodes = record.nodes.into_iter();
-        Self {
-            configs: record.configs,
-            nodes: nodes.map(|(id, addrs)| (id, member(addrs))).collect(),
-        }
-    }
-}
-
 /// A membership with the log id of its entry. `M` is the membership in the layout's version.
 #[derive(Serialize, Deserialize)]
 struct StoredMembershipRecord<M> {
@@ -218,14 +200,6 @@ impl OwnerRecord {
             | Self::Removed { identity, .. } => Some(identity),
         }
     }
-}
-
-/// [`Identity`] in layout 1.
-#[derive(Deserialize)]
-struct Identity1 {
-    cluster_id: u128,
-    cluster_name: String,
-    node_id: u64,
 }
 
 /// Returns the configuration for writing. Reading uses the same one, with the limit of [`decode_within`] in
@@ -553,12 +527,7 @@ pub(crate) fn decode_owner(bytes: &[u8]) -> Result<OwnerRecord, CodecError> {
     match split_version(WHAT, bytes)? {
         (1, body) => {
             let old: Identity1 = decode_body(WHAT, body)?;
-            Ok(OwnerRecord::Member(Identity {
-                cluster_id: old.cluster_id,
-                cluster_name: old.cluster_name,
-                node_id: old.node_id,
-                incarnation: 0,
-            }))
+            Ok(OwnerRecord::Member(old.into()))
         }
         (_, body) => decode_body(WHAT, body),
     }

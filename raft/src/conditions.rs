@@ -6,7 +6,6 @@ use self::Condition::{
     Behind, ClusterIdMismatch, CutOff, DiskFull, DiskHung, DiskNearlyFull, Diverged, Starting,
     Stopping,
 };
-use crate::status::NodeReport;
 
 /// A condition of a node. This is a wire format: a new variant goes at the end, and needs a new protocol version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,16 +62,6 @@ impl Conditions {
     /// Returns those of the conditions that hold.
     pub(crate) fn of<const N: usize>(all: [(Condition, bool); N]) -> Self {
         Self(all.iter().filter(|it| it.1).map(|it| it.0).collect())
-    }
-
-    /// Reads the report of a release before 0.7.0, which has only sentences.
-    pub(crate) fn of_earlier_release(report: &NodeReport) -> Self {
-        let says = |words| report.alarms.iter().any(|alarm| alarm.contains(words));
-        Self::of([
-            (DiskFull, says(" is full: ")),
-            (Behind, !report.ready),
-            (DiskNearlyFull, says(" is nearly full: ")),
-        ])
     }
 }
 

@@ -285,8 +285,8 @@ pub(crate) type Key = Arc<[u8]>;
 /// the keys: [`Self::set`] takes effect on all clones.
 #[derive(Clone)]
 pub struct ClusterKeys {
-    keys: Arc<RwLock<Arc<[Key]>>>,
-    fallback: Arc<RwLock<Option<Key>>>,
+    /// The keys, and how many of them are listed. The rest are other spellings of those.
+    keys: Arc<RwLock<(Arc<[Key]>, usize)>>,
 }
 
 impl ClusterKeys {
@@ -299,32 +299,33 @@ impl ClusterKeys {
     /// assert_eq!(keys.all().len(), 2);
     /// ```
     pub fn new(keys: impl IntoIterator<Item = Vec<u8>>) -> Self {
-        Self {
-            keys: Arc::new(RwLock::new(shared(keys))),
-            fallback: Arc::default(),
-        }
+        let new = Self {
+            keys: Arc::default(),
+        };
+        new.set(keys);
+        new
     }
 
     /// Replaces the keys. Connections under a key that is not among the new ones are closed.
     pub fn set(&self, keys: impl IntoIterator<Item = Vec<u8>>) {
-        let keys = shared(keys);
-        *self.keys.write() = keys;
+        self.set_with_spellings(keys.into_iter().collect(), Vec::new());
     }
 
-    /// Names one of the keys that is proved to a node which refuses the first one.
-    pub fn set_fallback(&self, key: Option<&[u8]>) {
-        *self.fallback.write() = key.map(Key::from);
+    /// As [`Self::set`], and also accepts `spellings` of these keys, such as one with a byte order mark.
+    pub fn set_with_spellings(&self, keys: Vec<Vec<u8>>, spellings: Vec<Vec<u8>>) {
+        let listed_count = keys.len();
+        *self.keys.write() = (shared(keys.into_iter().chain(spellings)), listed_count);
     }
 
-    /// Returns the key of [`Self::set_fallback`], while it is accepted.
-    pub fn fallback(&self) -> Option<Arc<[u8]>> {
-        let key = self.fallback.read().clone()?;
-        self.all().contains(&key).then_some(key)
+    /// Returns the keys without their other spellings.
+    pub fn listed(&self) -> Vec<Arc<[u8]>> {
+        let (all, listed_count) = &*self.keys.read();
+        all.iter().take(*listed_count).cloned().collect()
     }
 
     /// Returns all keys. The first one is the key that is proved.
     pub fn all(&self) -> Arc<[Arc<[u8]>]> {
-        Arc::clone(&self.keys.read())
+        Arc::clone(&self.keys.read().0)
     }
 
     /// Returns true if there are no keys.

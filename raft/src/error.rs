@@ -35,7 +35,7 @@ pub enum ReadError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AskMemberError {
-    /// The member runs an earlier version, or has no handler.
+    /// The member has no handler, as while it starts or stops.
     #[error("{0}")]
     Unsupported(String),
     /// The member was not reached, or did not answer in time.

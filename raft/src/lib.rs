@@ -36,7 +36,6 @@ mod window;
 mod write;
 
 pub use cluster_id::{revision_base, stop_wall_clock};
-#[doc(hidden)]
 pub use conditions::{Condition, Conditions};
 pub use config::{
     Bootstrap, ClusterConfig, ClusterKeys, CustomStore, DiskLimits, ReplicaConfig, StorageLocation,
@@ -60,28 +59,3 @@ pub use store::inspect;
 pub use store::saved_state::{SavedAbout, SavedState};
 pub use types::{ID_MAX as NODE_ID_MAX, PEER_ADDR_LEN_MAX};
 pub use write::limits::COMMAND_LEN_MAX;
-
-/// The path of these items in the first release.
-#[deprecated(note = "use the items at the crate's root")]
-pub mod cluster {
-    #[allow(deprecated)]
-    pub use crate::Birth;
-    pub use crate::{
-        ClusterChange, ClusterConfig, ClusterError, ClusterReply, ClusterStatus, MemberInfo,
-        MemberStatus, NodeReport, Role,
-    };
-}
-
-/// The path of [`Tuning`] in the first release.
-#[deprecated(note = "use `hearth_raft::Tuning`")]
-pub mod tuning {
-    pub use crate::Tuning;
-}
-
-/// The name of [`Bootstrap`] in the first release.
-#[deprecated(note = "use `Bootstrap`")]
-pub type Birth = Bootstrap;
-
-/// The name of [`Environment`] in the first release.
-#[deprecated(note = "use `Environment`")]
-pub type Ground = Environment;

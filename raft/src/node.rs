@@ -10,10 +10,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::codec::Identity;
-use crate::conditions::Conditions;
 use crate::roles::Roles;
-use crate::rpc::handshake::PROTOCOL_CONDITIONS;
-use crate::rpc::message::{ConditionsAsk, Report, ReportAsk};
+use crate::rpc::message::{ConditionsAsk, Report};
 use crate::rpc::{CallError, LinkState, Peers};
 use crate::store::Raft;
 use crate::types::{TypeConfig, is_in_memory};
@@ -29,8 +27,6 @@ pub(crate) struct Node {
     pub(crate) raft: Raft,
     pub(crate) roles: watch::Receiver<Roles>,
     pub(crate) peers: Peers,
-    /// True if this process began the registry, so that no earlier version has ever served it.
-    pub(crate) began_registry: bool,
     /// The number of [`TimerPause`]s.
     pub(crate) timer_pause_count: Arc<Mutex<usize>>,
 }
@@ -73,12 +69,7 @@ impl Node {
 
     /// Asks another member for its report.
     pub(crate) async fn report_of(&self, id: u64, timeout: Duration) -> Result<Report, CallError> {
-        if self.peers.protocol(id) >= PROTOCOL_CONDITIONS {
-            return Ok(*self.peers.call(id, ConditionsAsk, timeout).await?);
-        }
-        let report = *self.peers.call(id, ReportAsk, timeout).await?;
-        let conditions = Conditions::of_earlier_release(&report);
-        Ok((report, conditions))
+        Ok(*self.peers.call(id, ConditionsAsk, timeout).await?)
     }
 
     /// Chooses the next leader among `voters`: the one with the most of the log that can take writes. If none can, one

@@ -32,10 +32,9 @@ use self::own_runtime::OwnRuntime;
 use crate::bootstrap::{Open, Running, Services, assemble, until_some};
 use crate::conditions::Condition;
 use crate::config::Tuning;
-pub use crate::config::{ReplicaConfig, StorageLocation};
+use crate::config::{ReplicaConfig, StorageLocation};
 use crate::environment::Environment;
 use crate::error::{ReadError, StartError, WriteError};
-use crate::membership::rules::Feature;
 use crate::report;
 use crate::status::{ClusterChange, ClusterError, ClusterReply, ClusterStatus, MemberInfo};
 use crate::store::receipts::Receipt;
@@ -187,14 +186,7 @@ impl Replica {
             .disk
             .admits_within(&command, &mut claim)
             .map_err(WriteError::DiskFull)?;
-        if let Some(feature) = Feature::of(&command)
-            && let Some(reply) = Box::pin(self.allow(feature, Some(&command), deadline)).await?
-        {
-            return Ok(reply);
-        }
-        if leases::depends_on_rules(&command) {
-            Box::pin(self.fit_to_rules(&mut command, deadline)).await?;
-        }
+        self.prepare(&mut command, deadline).await?;
         services
             .writer
             .write_with(command, receipt, deadline.into())
@@ -224,19 +216,6 @@ impl Replica {
         if let Err(reason) = services.check_writes() {
             return (Vec::new(), Some(not_proposed(reason)));
         }
-        let features = commands.iter().filter_map(Feature::of);
-        if let Some(feature) = features.max_by_key(|feature| feature.rules)
-            && let Err(error) = Box::pin(self.allow(feature, None, deadline)).await
-        {
-            return (Vec::new(), Some(error));
-        }
-        for command in &mut commands {
-            if leases::depends_on_rules(command)
-                && let Err(error) = Box::pin(self.fit_to_rules(command, deadline)).await
-            {
-                return (Vec::new(), Some(error));
-            }
-        }
         let mut claim = services.disk.claim();
         let refused = commands.iter().enumerate().find_map(|(index, command)| {
             let refused = services.disk.admits_within(command, &mut claim).err();
@@ -244,6 +223,11 @@ impl Replica {
         });
         if let Some((admitted_count, _)) = refused {
             commands.truncate(admitted_count);
+        }
+        for command in &mut commands {
+            if let Err(error) = self.prepare(command, deadline).await {
+                return (Vec::new(), Some(error));
+            }
         }
         let (replies, error) = services.writer.write_all(commands, deadline.into()).await;
         (replies, error.or(refused.map(|(_, error)| error)))

@@ -11,12 +11,12 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
 use crate::command::{Command, IfTaken, Refusal, Reply};
+use crate::earlier::{has_order, has_shares};
 use crate::edit::{Action, Edit};
 use crate::error::StoreError;
 use crate::format;
 use crate::history::{EventKind, NewEvents};
 use crate::model::{Entry, Extras, Name, Revision, Tags};
-use crate::pattern::{Pattern, PatternError, Steps};
 use crate::removal::{Removal, minimal_prefixes};
 use crate::removed::Record;
 use crate::rules::{self, InForce};
@@ -136,9 +136,7 @@ impl Change {
             } => self.register(revision, name, uri, tags, *if_taken, None),
             Command::SetMetadata { name, tags } => self.set_metadata(revision, name, tags),
             Command::Remove { name } => self.remove_if(revision, name, |_| true),
-            Command::RemoveIf { name, uri } => {
-                self.remove_if(revision, name, |entry| entry.uri == *uri)
-            }
+            Command::RemoveIf { name, uri } => self.remove_if_at(revision, name, uri),
             Command::RemovePrefix { prefixes } => self.remove_prefixes(revision, prefixes),
             Command::RemoveRegex { pattern } => self.remove_regex(revision, pattern),
             Command::UseRules { rules } => self.use_rules(revision, *rules),
@@ -358,9 +356,9 @@ impl Change {
                 since,
                 ..self.in_force
             };
-            let had_shares = self.in_force.rules >= rules::TOKEN_RULES;
+            let had_shares = has_shares(self.in_force.rules);
             self.put_in_force(in_force.check()?);
-            if !had_shares && rules >= rules::TOKEN_RULES {
+            if !had_shares && has_shares(rules) {
                 self.count_by_share()?;
             }
         }
@@ -419,7 +417,7 @@ impl Change {
             since,
             emptied,
         } = self.in_force;
-        if rules < 2 || as_of < Revision::end_of(since) || as_of < emptied {
+        if !has_order(rules) || as_of < Revision::end_of(since) || as_of < emptied {
             return Ok(true);
         }
         let is_changed = |slot: &Slot| slot.after.is_some();
@@ -446,7 +444,7 @@ impl Change {
         Ok(gained || count > CREATED_COUNT_MAX)
     }
 
-    fn remove_if(
+    pub(crate) fn remove_if(
         &mut self,
         revision: Revision,
         name: &str,
@@ -476,28 +474,6 @@ impl Change {
         self.remove_all(revision, &Target::Prefixes(minimal_prefixes(prefixes)))
     }
 
-    /// Removes the names that `pattern` matches. Only logs of earlier builds, and clusters with a node of an
-    /// earlier build, contain this command. The result is the same on every node: all names share one budget of
-    /// steps, and the first error refuses the command.
-    fn remove_regex(&mut self, revision: Revision, pattern: &str) -> Result<Reply, StoreError> {
-        let refused = |error: PatternError| Reply::Refused(Refusal::pattern(&error.to_string()));
-        let pattern = match Pattern::parse(pattern) {
-            Ok(pattern) => pattern,
-            Err(error) => return Ok(refused(error)),
-        };
-        let mut search = pattern.search(Steps::default());
-        let mut matching = Vec::new();
-        for name in self.names(pattern.literal_prefix())? {
-            match search.matches(&name) {
-                Ok(true) => matching.push(name),
-                Ok(false) => {}
-                Err(error) => return Ok(refused(error)),
-            }
-        }
-        let names = matching.iter().map(String::as_str).collect();
-        self.remove_all(revision, &Target::Names(names))
-    }
-
     /// Removes the names of leases that end.
     pub(crate) fn remove_leased(
         &mut self,
@@ -509,7 +485,11 @@ impl Change {
         self.remove_within(revision, &target, (usize::MAX, LEASED_LEN_MAX))
     }
 
-    fn remove_all(&mut self, revision: Revision, target: &Target<'_>) -> Result<Reply, StoreError> {
+    pub(crate) fn remove_all(
+        &mut self,
+        revision: Revision,
+        target: &Target<'_>,
+    ) -> Result<Reply, StoreError> {
         self.remove_within(revision, target, (SINGLE_COUNT_MAX, SINGLE_LEN_MAX))
     }
 
@@ -522,7 +502,7 @@ impl Change {
         limits: (usize, usize),
     ) -> Result<Reply, StoreError> {
         // Without positions, the entries of one log entry cannot be ordered by age.
-        if self.in_force.rules >= 2 && self.is_large(target, limits)? {
+        if has_order(self.in_force.rules) && self.is_large(target, limits)? {
             return self.remove_at_once(revision, target);
         }
         let names: Vec<Name> = match target {
@@ -536,7 +516,7 @@ impl Change {
             }
         };
         // The first rules remove any number of names one by one.
-        let has_events = self.in_force.rules >= 2 || names.len() <= SINGLE_COUNT_MAX;
+        let has_events = has_order(self.in_force.rules) || names.len() <= SINGLE_COUNT_MAX;
         let (mut removed, mut record) = (0, Record::default());
         for name in names {
             let is_leased = self.link_of(&name)?.is_some();
@@ -688,7 +668,7 @@ impl Change {
     }
 
     /// Returns the names with this prefix after the change so far, in ascending order.
-    fn names(&self, prefix: &str) -> Result<Vec<Name>, StoreError> {
+    pub(crate) fn names(&self, prefix: &str) -> Result<Vec<Name>, StoreError> {
         let mut names = Vec::new();
         self.store.view()?.entries(prefix, "", &mut |name, _| {
             // A name that was touched after its removal is handled below.
@@ -790,7 +770,7 @@ impl fmt::Debug for Change {
 }
 
 /// The names that a command removes.
-enum Target<'a> {
+pub(crate) enum Target<'a> {
     /// All names that start with one of these prefixes. Sorted; no prefix covers another.
     Prefixes(Vec<&'a str>),
     /// These names. Sorted, without duplicates.

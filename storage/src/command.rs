@@ -86,8 +86,7 @@ pub enum Command {
         as_of: Revision,
     },
     /// Registers `name` for a client that may change only its own names. With [`IfTaken::Replace`], refused with
-    /// [`Refusal::NotOwner`] if the name is registered and not the client's. This command and those below are
-    /// proposed only under [`OWNER_RULES`](crate::OWNER_RULES).
+    /// [`Refusal::NotOwner`] if the name is registered and not the client's.
     RegisterOwn {
         /// The name.
         name: Name,
@@ -118,11 +117,9 @@ pub enum Command {
         /// The client.
         owner: String,
     },
-    /// Registers or removes one name if it meets some terms. Proposed only under
-    /// [`EDIT_RULES`](crate::EDIT_RULES).
+    /// Registers or removes one name if it meets some terms.
     Edit(Edit),
-    /// Grants or ends leases. This command and the next are proposed only under
-    /// [`LEASE_RULES`](crate::LEASE_RULES).
+    /// Grants or ends leases.
     Lease(LeaseCommand),
     /// Sets the health marks of these targets; `None` drops a mark. Refused with [`Refusal::MarkLimit`].
     MarkHealth(Vec<(String, Option<HealthMark>)>),
@@ -183,11 +180,6 @@ impl Command {
             _ => None,
         }
     }
-
-    /// Returns true if the command may be proposed only under [`OWNER_RULES`](crate::OWNER_RULES).
-    pub fn needs_owners(&self) -> bool {
-        self.owner().is_some()
-    }
 }
 
 /// The result of a command. A refusal is a reply, the same on every node.
@@ -245,22 +237,6 @@ impl Refusal {
     }
 }
 
-impl Reply {
-    /// Returns the reply without the client data that earlier builds repeated in it; `None` if there is nothing
-    /// to take out.
-    pub fn bounded(&self) -> Option<Self> {
-        match self {
-            Self::Refused(Refusal::NameTaken { uri }) if !uri.is_empty() => {
-                Some(Self::Refused(Refusal::name_taken()))
-            }
-            Self::Refused(Refusal::Pattern(text)) if text.len() > REFUSAL_TEXT_LEN_MAX => {
-                Some(Self::Refused(Refusal::pattern(text)))
-            }
-            _ => None,
-        }
-    }
-}
-
 /// Returns the beginning of `text` that fits into a reply.
 fn shortened(text: &str) -> &str {
     &text[..text.floor_char_boundary(REFUSAL_TEXT_LEN_MAX)]
@@ -272,11 +248,6 @@ mod tests {
 
     #[test]
     fn a_reply_holds_nothing_that_grows_with_a_clients_data() {
-        let uri = "PYRO:o@h:1".to_owned();
-        let taken = Reply::Refused(Refusal::NameTaken { uri });
-        let bare = Reply::Refused(Refusal::name_taken());
-        assert_eq!(taken.bounded(), Some(bare.clone()));
-        assert_eq!(bare.bounded(), None);
         let text = "\u{20ac}".repeat(REFUSAL_TEXT_LEN_MAX);
         let Refusal::Pattern(kept) = Refusal::pattern(&text) else {
             panic!("a pattern's refusal");
@@ -286,8 +257,5 @@ mod tests {
             REFUSAL_TEXT_LEN_MAX / 3 * 3,
             "cut between characters"
         );
-        let long = Reply::Refused(Refusal::Pattern(text));
-        assert_eq!(long.bounded(), Some(Reply::Refused(Refusal::Pattern(kept))));
-        assert_eq!(Reply::Removed(3).bounded(), None);
     }
 }

@@ -48,11 +48,9 @@ pub enum Term {
     /// The name is not registered or has none of these revisions, else [`Refusal::Unmet`].
     RevisionNotIn(Vec<Revision>),
     /// The lease exists, else [`Refusal::UnknownLease`]; this is checked before all other terms. A registration attaches
-    /// the name to it, or is refused with [`Refusal::LeaseLimit`]. Any other registration detaches the name. Proposed only
-    /// under [`LEASE_RULES`](crate::LEASE_RULES).
+    /// the name to it, or is refused with [`Refusal::LeaseLimit`]. Any other registration detaches the name.
     Lease(LeaseId),
-    /// Lower bounds for the fencing token of a registration with a lease. Always met. Proposed only under
-    /// [`TOKEN_RULES`](crate::TOKEN_RULES).
+    /// Lower bounds for the fencing token of a registration with a lease. Always met.
     Token {
         /// The proposer's time, in nanoseconds since 1970.
         clock: u64,
@@ -63,7 +61,7 @@ pub enum Term {
 
 impl Edit {
     /// Returns the reply if the edit changes nothing while its name has this entry, and its lease exists.
-    pub fn reply_without_effect(&self, entry: Option<&Entry>) -> Option<Reply> {
+    pub(crate) fn reply_without_effect(&self, entry: Option<&Entry>) -> Option<Reply> {
         if self.action == Action::Remove && entry.is_none() {
             return Some(Reply::Removed(0));
         }

@@ -228,7 +228,6 @@ pub trait History: Send + Sync {
     ///
     /// # Errors
     /// [`StoreError`]; also from a history that keeps no such records, as by default.
-    #[doc(hidden)]
     fn removed(
         &self,
         _revisions: RangeInclusive<Revision>,

@@ -10,6 +10,7 @@ pub mod command;
 pub mod conformance;
 mod crash;
 pub mod durations;
+mod earlier;
 pub mod edit;
 pub mod entries;
 pub mod error;
@@ -23,7 +24,6 @@ pub mod pattern;
 pub mod query;
 pub mod registry;
 pub mod removal;
-#[doc(hidden)]
 pub mod removed;
 pub mod rules;
 pub mod snapshot;
@@ -48,7 +48,7 @@ pub use pattern::{Pattern, PatternError, Steps};
 pub use query::{Answer, Filter, ListRefusal, Query};
 pub use registry::Registry;
 pub use removal::Removal;
-pub use rules::{EDIT_RULES, LEASE_RULES, OWNER_RULES, RULES, TOKEN_RULES};
+pub use rules::{ORDER_RULES, RULES};
 pub use snapshot::{ChunkCursor, Installation, SnapshotHeader, StateSnapshot};
 pub use space::{DiskSpace, Reserve};
 pub use store::file::{

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
-pub use crate::change::Change;
+use crate::change::Change;
 use crate::entries::Entries;
 use crate::error::StoreError;
 use crate::find::{self, FoundPage, Selection};

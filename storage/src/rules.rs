@@ -3,8 +3,8 @@
 //! The rules are part of the meaning of a log, so a new program must not simply apply a log by new ones. While
 //! a cluster is upgraded node by node, some nodes run the old program and some the new one, and their states
 //! must not diverge. Therefore a command in the log, [`Command::UseRules`](crate::Command::UseRules), states
-//! from where on newer rules hold; its proposer knows that every member has them. The rules in force are part
-//! of the replicated state: an extra record, which is part of snapshots.
+//! from where on newer rules hold; its proposer knows that every member has them. A node proposes the latest at
+//! its start. The rules in force are part of the replicated state: an extra record, which is part of snapshots.
 //!
 //! | rules | meaning |
 //! |---|---|
@@ -17,6 +17,7 @@
 //!
 //! Raft's own records of node ids use the same number.
 
+use crate::earlier::has_order;
 use crate::error::StoreError;
 use crate::format::Reader;
 use crate::model::{Entry, Revision};
@@ -24,18 +25,8 @@ use crate::model::{Entry, Revision};
 /// The latest rules that this version knows.
 pub const RULES: u32 = 6;
 
-/// The rules under which entries can have owners.
-pub const OWNER_RULES: u32 = 3;
-
-/// The rules under which [`Command::Edit`](crate::Command::Edit) may be proposed.
-pub const EDIT_RULES: u32 = 4;
-
-/// The rules under which commands about leases and health marks may be proposed.
-pub const LEASE_RULES: u32 = 5;
-
-/// The rules under which [`Term::Token`](crate::Term::Token) and
-/// [`LeaseCommand::RevokeIfUnchanged`](crate::LeaseCommand::RevokeIfUnchanged) may be proposed.
-pub const TOKEN_RULES: u32 = 6;
+/// The rules from which on the registry knows the order in which names were created.
+pub const ORDER_RULES: u32 = 2;
 
 /// The key of the extra record of the rules in force. (It is sealed like every extra record, and the seal holds
 /// the version of the layout.)
@@ -100,7 +91,7 @@ impl InForce {
 
     /// Returns the revision and the creation of an entry that a command at `revision` writes over `before`.
     pub(crate) fn stamp(self, revision: Revision, before: Option<&Entry>) -> (Revision, Revision) {
-        if self.rules < 2 {
+        if !has_order(self.rules) {
             let revision = Revision::new(revision.index, 0);
             return (revision, revision);
         }

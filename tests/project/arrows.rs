@@ -125,7 +125,6 @@ const NODE: &Arrows = &[
         "pyro",
         "credentials logging metrics network process service settings",
     ),
-    ("deprecated", "pyro settings"),
     ("node", ALL),
     ("legacy", "error logging node platform settings"),
     ("lib", ALL),
@@ -314,9 +313,9 @@ fn the_arrows_between_the_rooms_hold() {
         ("libs/admin", &["hearth-text"] as &[&str]),
         ("libs/search", &[]),
         ("libs/platform", &["hearth-text"]),
-        ("libs/wire", &["hearth-admin", "hearth-text"]),
+        ("libs/wire", &["hearth-text"]),
         ("libs/originals", &["hearth-wire"]),
-        ("libs/text", &["hearth-search"]),
+        ("libs/text", &[]),
         ("libs/tls", &["hearth-text"]),
         ("libs/records", &[]),
         (
@@ -336,6 +335,7 @@ fn the_arrows_between_the_rooms_hold() {
             &["hearth-platform", "hearth-records", "hearth-text"],
         ),
         ("libs/net", &[]),
+        ("libs/load", &["hearth-wire"]),
         (
             "raft",
             &[
@@ -371,6 +371,7 @@ fn the_arrows_between_the_rooms_hold() {
                 "hearth-originals",
                 "hearth-records",
                 "hearth-settings",
+                "hearth-load",
                 "hearth-net",
                 "hearth-platform",
                 "hearth-text",

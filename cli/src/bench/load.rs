@@ -4,17 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use hearth_load::{Caller, Fault, LoadError, Tally, Times, repeat};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use super::connection::Endpoint;
-use super::error::BenchError;
-use super::gap::{Gap, nanoseconds};
+use super::endpoint::Endpoint;
 use super::log::CallLog;
 use super::plan::{Job, Plan};
 use super::report::Report;
-use super::tally::Tally;
-use super::workload::{self, Fault, Worker};
+use super::workload::{self, Worker};
 
 /// Pause between two rounds of connecting to all servers.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
@@ -34,26 +32,14 @@ impl Progress {
 /// names that it registered, unless the plan keeps them. Several servers must be nodes of one cluster.
 ///
 /// # Errors
-/// [`BenchError`] if the load could not be run. Wrong replies during the load are counted in the report
+/// [`LoadError`] if the load could not be run. Wrong replies during the load are counted in the report
 /// instead, and so are lost connections if the plan says to reconnect.
 pub async fn run(
     endpoints: &[Endpoint],
     plan: &Plan,
-    progress: Arc<Progress>,
-) -> Result<Report, BenchError> {
-    run_with_keys(endpoints, plan, &[], progress).await
-}
-
-/// Like [`run`], with the rights of a cluster key.
-///
-/// # Errors
-/// The errors of [`run`].
-pub async fn run_with_keys(
-    endpoints: &[Endpoint],
-    plan: &Plan,
     cluster_keys: &[Vec<u8>],
     progress: Arc<Progress>,
-) -> Result<Report, BenchError> {
+) -> Result<Report, LoadError> {
     let plan = &Job {
         plan: plan.clone(),
         cluster_keys: cluster_keys.to_vec(),
@@ -74,7 +60,7 @@ async fn load(
     endpoints: &[Endpoint],
     plan: &Job,
     progress: &Arc<Progress>,
-) -> Result<Report, BenchError> {
+) -> Result<Report, LoadError> {
     let log = match &plan.log {
         Some(path) => Some(Arc::new(CallLog::create(path).map_err(log_error)?)),
         None => None,
@@ -102,48 +88,27 @@ async fn load(
     while ready_count < thread_count && all_ready.recv().await.is_some() {
         ready_count += 1;
     }
-    let times = Times::from_now(plan);
+    let times = Times::from_now(plan.warm_up, plan.duration);
     if ready_count == thread_count {
         start.send_replace(Some(times.clone()));
     }
     drop(start);
-    let mut total = Tally::new();
+    let mut total = Tally::default();
     while let Some(joined) = threads.join_next().await {
         total.add(joined.map_err(|error| ended(&error))??);
     }
-    times.gap.end_at(times.end);
     if let Some(log) = log {
         log.finish().map_err(log_error)?;
     }
-    Ok(Report::new(endpoints, plan, total, times.gap.longest()))
+    Ok(Report::new(endpoints, plan, total, times.longest_gap()))
 }
 
-fn ended(error: &tokio::task::JoinError) -> BenchError {
-    BenchError::Plan(format!("a benchmark thread failed: {error}"))
+fn ended(error: &tokio::task::JoinError) -> LoadError {
+    LoadError::Plan(format!("a benchmark thread failed: {error}"))
 }
 
-fn log_error(error: std::io::Error) -> BenchError {
-    BenchError::Plan(format!("cannot write the call log: {error}"))
-}
-
-/// The time span in which a load is measured.
-#[derive(Debug, Clone)]
-struct Times {
-    start: Instant,
-    end: Instant,
-    /// The longest time without a correct reply on any connection.
-    gap: Arc<Gap>,
-}
-
-impl Times {
-    fn from_now(plan: &Job) -> Self {
-        let start = Instant::now() + plan.warm_up;
-        Self {
-            start,
-            end: start + plan.duration,
-            gap: Arc::new(Gap::new(start)),
-        }
-    }
+fn log_error(error: std::io::Error) -> LoadError {
+    LoadError::Plan(format!("cannot write the call log: {error}"))
 }
 
 /// One thread's part of a load.
@@ -161,12 +126,12 @@ impl Share {
         self,
         ready: mpsc::Sender<()>,
         mut started: watch::Receiver<Option<Times>>,
-    ) -> Result<Tally, BenchError> {
+    ) -> Result<Tally, LoadError> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
-        let runtime = runtime
-            .map_err(|error| BenchError::Plan(format!("cannot start a runtime: {error}")))?;
+        let runtime =
+            runtime.map_err(|error| LoadError::Plan(format!("cannot start a runtime: {error}")))?;
         runtime.block_on(async {
             let mut drivers = Vec::with_capacity(self.numbers.len());
             for number in &self.numbers {
@@ -177,13 +142,13 @@ impl Share {
             let times = started.wait_for(Option::is_some).await;
             // Without a start time another thread could not connect.
             let Some(times) = times.ok().and_then(|times| times.clone()) else {
-                return Ok(Tally::new());
+                return Ok(Tally::default());
             };
             let mut tasks = JoinSet::new();
             for driver in drivers {
-                tasks.spawn(driver.run(times.clone()));
+                tasks.spawn(repeat(driver, times.clone()));
             }
-            let mut total = Tally::new();
+            let mut total = Tally::default();
             while let Some(joined) = tasks.join_next().await {
                 total.add(joined.map_err(|error| ended(&error))??);
             }
@@ -191,11 +156,13 @@ impl Share {
         })
     }
 
-    async fn driver(&self, number: usize) -> Result<Driver, BenchError> {
+    async fn driver(&self, number: usize) -> Result<Driver, LoadError> {
         let (connection, server) = workload::connect(&self.endpoints, number, &self.plan).await?;
         Ok(Driver {
             number,
             server,
+            is_lost: false,
+            uncounted: 0,
             worker: Worker::new(number, connection, &self.plan)?,
             endpoints: Arc::clone(&self.endpoints),
             plan: self.plan.clone(),
@@ -210,6 +177,10 @@ struct Driver {
     number: usize,
     /// Index of the server that it is connected to.
     server: usize,
+    /// True if the last call has lost the connection.
+    is_lost: bool,
+    /// The number of calls that `progress` lacks. Threads would contend if each call were added.
+    uncounted: u64,
     worker: Worker,
     endpoints: Arc<[Endpoint]>,
     plan: Job,
@@ -217,52 +188,39 @@ struct Driver {
     log: Option<Arc<CallLog>>,
 }
 
-impl Driver {
-    async fn run(mut self, times: Times) -> Result<Tally, BenchError> {
-        let mut tally = Tally::new();
-        let own_gap = Gap::new(times.start);
-        let mut began = Instant::now();
-        let mut uncounted = 0;
-        while began < times.end {
-            let step = self.worker.step().await;
-            let finished = Instant::now();
-            uncounted += 1;
-            if uncounted == 64 {
-                self.progress.0.fetch_add(uncounted, Ordering::Relaxed);
-                uncounted = 0;
-            }
-            let (fault, is_lost) = match step {
-                Ok(checked) => (checked.err(), false),
-                Err(error) if self.plan.reconnect => (Some(Fault::from(&error)), true),
-                Err(error) => return Err(error),
-            };
-            self.note(finished, finished - began, fault.as_ref());
-            if fault.is_none() {
-                times.gap.end_at(finished);
-                own_gap.end_at(finished);
-            }
-            if began >= times.start {
-                tally
-                    .latency
-                    .saturating_record(nanoseconds(finished - began));
-                match fault {
-                    None => tally.right_count += 1,
-                    Some(fault) => tally.count(fault),
-                }
-            }
-            if is_lost {
-                self.reconnect(&times, &mut tally).await;
-            }
-            began = match is_lost {
-                true => Instant::now(),
-                false => finished,
-            };
+impl Caller for Driver {
+    type Error = LoadError;
+
+    async fn prepare(&mut self, times: &Times, tally: &mut Tally) {
+        if std::mem::take(&mut self.is_lost) {
+            self.reconnect(times, tally).await;
         }
-        own_gap.end_at(times.end);
-        tally.longest_gap = own_gap.longest();
-        Ok(tally)
     }
 
+    async fn call(&mut self) -> Result<Option<Fault>, LoadError> {
+        let began = self.log.is_some().then(Instant::now);
+        let fault = match self.worker.step().await {
+            Ok(checked) => checked.err(),
+            Err(error) if self.plan.reconnect => {
+                self.is_lost = true;
+                Some(Fault::from(&error))
+            }
+            Err(error) => return Err(error),
+        };
+        if let Some(began) = began {
+            self.note(began, fault.as_ref());
+        }
+        self.uncounted += 1;
+        if self.uncounted == 64 {
+            self.progress
+                .0
+                .fetch_add(std::mem::take(&mut self.uncounted), Ordering::Relaxed);
+        }
+        Ok(fault)
+    }
+}
+
+impl Driver {
     /// Tries the servers in turn, beginning with the one after the last, until one accepts or the load ends.
     async fn reconnect(&mut self, times: &Times, tally: &mut Tally) {
         while Instant::now() < times.end {
@@ -276,9 +234,8 @@ impl Driver {
                 Err(error) => {
                     let mut fault = Fault::from(&error);
                     fault.kind = format!("connecting: {}", fault.kind);
-                    let now = Instant::now();
-                    self.note(now, now - began, Some(&fault));
-                    if now >= times.start {
+                    self.note(began, Some(&fault));
+                    if Instant::now() >= times.start {
                         tally.count(fault);
                     }
                     tokio::time::sleep(RECONNECT_PAUSE).await;
@@ -287,10 +244,11 @@ impl Driver {
         }
     }
 
-    fn note(&self, finished: Instant, took: Duration, fault: Option<&Fault>) {
+    fn note(&self, began: Instant, fault: Option<&Fault>) {
         if let (Some(log), Some(endpoint)) = (&self.log, self.endpoints.get(self.server)) {
             let outcome = fault.map_or("ok", |fault| fault.kind.as_str());
-            log.note(finished, self.number, endpoint, took, outcome);
+            let finished = Instant::now();
+            log.note(finished, self.number, endpoint, finished - began, outcome);
         }
     }
 }

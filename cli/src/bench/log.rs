@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 
-use super::connection::Endpoint;
+use super::endpoint::Endpoint;
 
 pub(super) struct CallLog {
     file: Mutex<BufWriter<File>>,

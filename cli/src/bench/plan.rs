@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use hearth_load::LoadError;
 use hearth_wire::{Dialect, Family, Serializer};
-
-use super::error::BenchError;
 
 /// The operation of each call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,8 +97,8 @@ impl Plan {
         Dialect::new(self.family, self.serializer)
     }
 
-    pub(super) fn check(&self) -> Result<(), BenchError> {
-        let refuse = |text: &str| Err(BenchError::Plan(text.to_owned()));
+    pub(super) fn check(&self) -> Result<(), LoadError> {
+        let refuse = |text: &str| Err(LoadError::Plan(text.to_owned()));
         if self.connection_count == 0 {
             return refuse("a load needs at least one connection");
         }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use hearth_load::Tally;
 use hearth_text::counted;
 use serde::Serialize;
 
-use super::connection::Endpoint;
+use super::endpoint::Endpoint;
 use super::plan::Plan;
-use super::tally::Tally;
 
 /// Latencies of calls in microseconds, from the first byte sent to the last byte checked.
 #[derive(Debug, Clone, PartialEq, Serialize)]

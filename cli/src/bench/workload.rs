@@ -1,12 +1,13 @@
 //! The calls of a load, and the checks of their replies.
 
-use hearth_wire::{Frame, Limits, Uri, Value};
+use hearth_load::{Connection, Fault, LoadError};
+use hearth_wire::{Flags, Frame, Limits, Uri, Value};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::connection::{Endpoint, RawConnection, encode_call};
-use super::error::BenchError;
+use super::endpoint::{Endpoint, open};
 use super::plan::{Job, Operation};
+use crate::client::object_ids::NAME_SERVER;
 
 /// Prefix of every name of a load, by which the names are removed.
 const PREFIX: &str = "hearth.bench.";
@@ -30,7 +31,7 @@ fn list_name(index: usize) -> String {
 }
 
 /// Registers the names that the load looks up. Names of an earlier load are removed first.
-pub(super) async fn prepare(endpoints: &[Endpoint], plan: &Job) -> Result<(), BenchError> {
+pub(super) async fn prepare(endpoints: &[Endpoint], plan: &Job) -> Result<(), LoadError> {
     clean(endpoints, plan).await?;
     let names: Vec<(String, String)> = match plan.operation {
         Operation::Lookup | Operation::Mixed { .. } => (0..plan.name_count)
@@ -51,7 +52,7 @@ pub(super) async fn prepare(endpoints: &[Endpoint], plan: &Job) -> Result<(), Be
             let (mut connection, _) = connect(&endpoints, number, &plan).await?;
             for (name, uri) in part {
                 if let Err(exception) = connection
-                    .call("register", vec![name.into(), uri.into()])
+                    .call(NAME_SERVER, "register", vec![name.into(), uri.into()])
                     .await?
                 {
                     return Err(connection.wrong(format!("register: {exception:?}")));
@@ -62,16 +63,16 @@ pub(super) async fn prepare(endpoints: &[Endpoint], plan: &Job) -> Result<(), Be
     }
     while let Some(joined) = tasks.join_next().await {
         joined
-            .map_err(|error| BenchError::Plan(format!("a preparation task failed: {error}")))??;
+            .map_err(|error| LoadError::Plan(format!("a preparation task failed: {error}")))??;
     }
     Ok(())
 }
 
 /// Removes every name of a load.
-pub(super) async fn clean(endpoints: &[Endpoint], plan: &Job) -> Result<(), BenchError> {
+pub(super) async fn clean(endpoints: &[Endpoint], plan: &Job) -> Result<(), LoadError> {
     let (mut connection, _) = connect(endpoints, 0, plan).await?;
     match connection
-        .call("remove", vec![Value::None, PREFIX.into()])
+        .call(NAME_SERVER, "remove", vec![Value::None, PREFIX.into()])
         .await?
     {
         Ok(_) => Ok(()),
@@ -85,7 +86,7 @@ pub(super) async fn connect(
     endpoints: &[Endpoint],
     number: usize,
     plan: &Job,
-) -> Result<(RawConnection, usize), BenchError> {
+) -> Result<(Connection, usize), LoadError> {
     let mut failure = None;
     let attempt_count = match plan.reconnect {
         true => endpoints.len(),
@@ -96,50 +97,18 @@ pub(super) async fn connect(
         let Some(endpoint) = endpoints.get(number) else {
             break;
         };
-        let connection = match plan.operation {
-            Operation::Echo => RawConnection::open(endpoint, plan).await,
-            _ => RawConnection::connect(endpoint, plan).await,
-        };
-        match connection {
+        match open(endpoint, plan).await {
             Ok(connection) => return Ok((connection, number)),
             Err(error) => failure = Some(error),
         }
     }
-    Err(failure.unwrap_or_else(|| BenchError::Plan("a load needs at least one server".into())))
-}
-
-/// A call that failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Fault {
-    /// The text by which faults are counted.
-    pub(super) kind: String,
-    /// The whole text.
-    pub(super) text: String,
-}
-
-impl Fault {
-    fn wrong(text: String) -> Self {
-        let kind = "wrong answer".to_owned();
-        Self { kind, text }
-    }
-}
-
-impl From<&BenchError> for Fault {
-    fn from(error: &BenchError) -> Self {
-        let kind = match error {
-            BenchError::Io { source, .. } => source.kind().to_string(),
-            BenchError::Refused { .. } => "refused".to_owned(),
-            BenchError::Answer { .. } | BenchError::Plan(_) => "wrong answer".to_owned(),
-        };
-        let text = error.to_string();
-        Self { kind, text }
-    }
+    Err(failure.unwrap_or_else(|| LoadError::Plan("a load needs at least one server".into())))
 }
 
 /// One connection and its calls.
 pub(super) struct Worker {
     number: usize,
-    connection: RawConnection,
+    connection: Connection,
     plan: Job,
     rng: SmallRng,
     right_lookup: Vec<u8>,
@@ -152,17 +121,17 @@ pub(super) struct Worker {
 impl Worker {
     pub(super) fn new(
         number: usize,
-        connection: RawConnection,
+        connection: Connection,
         plan: &Job,
-    ) -> Result<Self, BenchError> {
+    ) -> Result<Self, LoadError> {
         let list_prefix = format!("{PREFIX}list.");
         Ok(Self {
             number,
+            list_request: connection.encode(NAME_SERVER, "list", vec![list_prefix.into()])?,
             connection,
             plan: plan.clone(),
             rng: SmallRng::seed_from_u64(number as u64),
             right_lookup: Vec::new(),
-            list_request: encode_call(plan, "list", vec![list_prefix.into()])?,
             right_list: Vec::new(),
             register_count: 0,
             right_none: Vec::new(),
@@ -170,12 +139,12 @@ impl Worker {
     }
 
     /// Continues on another connection.
-    pub(super) fn take(&mut self, connection: RawConnection) {
+    pub(super) fn take(&mut self, connection: Connection) {
         self.connection = connection;
     }
 
     /// Makes one call. The inner result says if its reply was correct.
-    pub(super) async fn step(&mut self) -> Result<Result<(), Fault>, BenchError> {
+    pub(super) async fn step(&mut self) -> Result<Result<(), Fault>, LoadError> {
         match self.plan.operation {
             Operation::Lookup => self.lookup().await,
             Operation::Register => self.register().await,
@@ -185,15 +154,19 @@ impl Worker {
             Operation::Mixed { .. } => self.lookup().await,
             Operation::List => self.list().await,
             Operation::Echo => {
-                let payload = encode_call(&self.plan, "lookup", vec![shared_name(0).into()])?;
-                Ok(self.connection.echo(&payload).await?.map_err(Fault::wrong))
+                let payload =
+                    self.connection
+                        .encode(NAME_SERVER, "lookup", vec![shared_name(0).into()])?;
+                self.connection.echo(payload).await.map(Ok)
             }
         }
     }
 
-    async fn lookup(&mut self) -> Result<Result<(), Fault>, BenchError> {
+    async fn lookup(&mut self) -> Result<Result<(), Fault>, LoadError> {
         let index = self.rng.random_range(0..self.plan.name_count);
-        let payload = encode_call(&self.plan, "lookup", vec![shared_name(index).into()])?;
+        let payload =
+            self.connection
+                .encode(NAME_SERVER, "lookup", vec![shared_name(index).into()])?;
         let uri = shared_uri(index);
         // Most servers answer with the same bytes that Hearth's serializer writes.
         self.right_lookup.clear();
@@ -201,26 +174,31 @@ impl Worker {
             let written = Value::Uri(Box::new(parsed));
             let _ = self.plan.dialect().encode(&written, &mut self.right_lookup);
         }
-        let reply = self.connection.invoke(&payload).await?;
+        let reply = self.connection.invoke(Flags::default(), payload).await?;
         let right = |value: &Value| matches!(value, Value::Uri(found) if found.to_string() == uri);
         Ok(check(&self.plan, &reply, &self.right_lookup, right))
     }
 
-    async fn register(&mut self) -> Result<Result<(), Fault>, BenchError> {
+    async fn register(&mut self) -> Result<Result<(), Fault>, LoadError> {
         let count = self.register_count;
         self.register_count += 1;
         let name = format!("{PREFIX}own.{}.{}", self.number, count % OWN_NAME_COUNT);
         let uri = format!("PYRO:obj_{count:032x}@localhost:{}", 1_024 + self.number);
-        let payload = encode_call(&self.plan, "register", vec![name.into(), uri.into()])?;
-        let reply = self.connection.invoke(&payload).await?;
+        let payload =
+            self.connection
+                .encode(NAME_SERVER, "register", vec![name.into(), uri.into()])?;
+        let reply = self.connection.invoke(Flags::default(), payload).await?;
         let checked = check(&self.plan, &reply, &self.right_none, |value| {
             *value == Value::None
         });
         Ok(checked.map(|()| self.right_none = reply.payload))
     }
 
-    async fn list(&mut self) -> Result<Result<(), Fault>, BenchError> {
-        let reply = self.connection.invoke(&self.list_request).await?;
+    async fn list(&mut self) -> Result<Result<(), Fault>, LoadError> {
+        let reply = self
+            .connection
+            .invoke(Flags::default(), self.list_request.clone())
+            .await?;
         let right = |value: &Value| match value {
             Value::Dict(items) => {
                 let is_right = |(name, uri): &(Value, Value)| {

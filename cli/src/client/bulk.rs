@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use hearth_wire::{Exception, Serializer, Uri, Value};
 
 use super::cluster::typed;
@@ -24,9 +25,12 @@ const PREFIX_LEN_MAX: usize = 200;
 /// The characters by which names are divided. One pattern selects the names that continue differently.
 const DIVIDING: std::ops::RangeInclusive<char> = ' '..='~';
 
-/// The pause before a list is requested again from a busy server, and the maximum number of such pauses for one list.
-const BUSY_PAUSE: Duration = Duration::from_millis(250);
-const BUSY_PAUSE_COUNT_MAX: u32 = 120;
+/// The pauses before a list is requested again from a busy server.
+const BUSY_PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(50))
+    .with_max_delay(Duration::from_millis(250))
+    .with_total_delay(Some(Duration::from_secs(30)))
+    .without_max_times();
 
 impl NameServer {
     /// Registers entries in order, in one message. The results end with the first exception; the entries after it
@@ -172,12 +176,12 @@ impl NameServer {
     }
 
     async fn list_in_turn(&mut self, filter: Filter<'_>) -> Result<Listing, ClientError> {
-        for _ in 0..BUSY_PAUSE_COUNT_MAX {
+        for pause in BUSY_PAUSES.build() {
             match self.list(filter).await {
                 Err(error) if error.exception().is_some_and(Exception::is_busy) => {}
                 listed => return listed,
             }
-            tokio::time::sleep(BUSY_PAUSE).await;
+            tokio::time::sleep(pause).await;
         }
         self.list(filter).await
     }

@@ -2,12 +2,12 @@
 //! of a second Pyro object.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use hearth_admin::proof::proof;
+use hearth_wire::Value;
 use hearth_wire::repr::text;
-use hearth_wire::{Value, admin};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -15,146 +15,7 @@ use serde_json::Value as Json;
 use super::connection::{Connection, item};
 use super::error::ClientError;
 use super::object_ids::CLUSTER;
-
-/// The Raft role of a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Role {
-    /// Orders all writes.
-    Leader,
-    /// A voter that follows the leader.
-    Follower,
-    /// Follows the leader and has no vote.
-    Learner,
-    /// A voter that asks for votes.
-    Candidate,
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Leader => "leader",
-            Self::Follower => "follower",
-            Self::Learner => "learner",
-            Self::Candidate => "candidate",
-        })
-    }
-}
-
-/// All members, as one node sees them. Fields of the reply that are not listed here are in `more`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ClusterStatus {
-    /// The cluster's name.
-    #[serde(default)]
-    pub cluster: String,
-    /// The cluster's identity, in hexadecimal digits.
-    #[serde(default)]
-    pub cluster_id: Option<String>,
-    /// Id of the node that answered.
-    #[serde(default)]
-    pub answered_by: Option<u64>,
-    /// Node id of the leader, if the node knows one.
-    pub leader: Option<u64>,
-    /// The node's current term.
-    pub term: u64,
-    /// The members, in ascending order of their node ids.
-    pub members: Vec<MemberStatus>,
-    /// Other items.
-    #[serde(flatten)]
-    pub more: BTreeMap<String, Json>,
-}
-
-/// One member. Most fields are absent if it does not answer.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct MemberStatus {
-    /// The node id.
-    pub id: u64,
-    /// `HOST:PORT` for peer messages.
-    pub peer_addr: Option<String>,
-    /// `HOST:PORT` for clients.
-    #[serde(default)]
-    pub ns_addr: Option<String>,
-    /// The member's role.
-    #[serde(default)]
-    pub role: Option<Role>,
-    /// True if the member votes.
-    #[serde(default)]
-    pub voter: bool,
-    /// Index of the last log entry that it applied.
-    #[serde(default)]
-    pub last_applied: Option<u64>,
-    /// Index of the last entry in its log.
-    #[serde(default)]
-    pub last_log_index: Option<u64>,
-    /// Number of entries that it may lack, as far as the leader knows.
-    #[serde(default)]
-    pub lag: Option<u64>,
-    /// Hash of its state. It is equal on all nodes with the same `last_applied`.
-    #[serde(default)]
-    pub state_hash: Option<String>,
-    /// Number of names that it holds.
-    #[serde(default)]
-    pub name_count: Option<u64>,
-    /// Version of its program.
-    #[serde(default)]
-    pub version: Option<String>,
-    /// True if it can serve reads and writes.
-    #[serde(default)]
-    pub ready: Option<bool>,
-    /// Conditions that need an operator's attention.
-    #[serde(default)]
-    pub alarms: Vec<String>,
-    /// True if it answered the node that was asked.
-    #[serde(default)]
-    pub reachable: bool,
-    /// The reason why it did not answer.
-    #[serde(default)]
-    pub error: Option<String>,
-    /// True for a learner that becomes a voter when it has caught up.
-    #[serde(default)]
-    pub promotes_itself: bool,
-    /// Other items, such as `snapshot_index`, `purged_index` and `disk_free`.
-    #[serde(flatten)]
-    pub more: BTreeMap<String, Json>,
-}
-
-/// A member as the membership lists it. The member itself is not asked.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Member {
-    /// The node id.
-    pub id: u64,
-    /// `HOST:PORT` for peer messages.
-    pub peer_addr: Option<String>,
-    /// True if the member votes.
-    pub voter: bool,
-    /// True for a learner that becomes a voter when it has caught up.
-    #[serde(default)]
-    pub promotes_itself: bool,
-    /// Other items.
-    #[serde(flatten)]
-    pub more: BTreeMap<String, Json>,
-}
-
-/// The health of the node that was asked.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Health {
-    /// True if nothing is wrong.
-    pub healthy: bool,
-    /// True if it can serve reads and writes.
-    #[serde(default)]
-    pub ready: Option<bool>,
-    /// Node id of the leader, if the node knows one.
-    pub leader: Option<u64>,
-    /// Conditions that need an operator's attention.
-    #[serde(default)]
-    pub alarms: Vec<String>,
-    /// The reason why it is not healthy, as a sentence.
-    #[serde(default)]
-    pub reason: Option<String>,
-    /// Other items.
-    #[serde(flatten)]
-    pub more: BTreeMap<String, Json>,
-}
+use super::status::{ClusterStatus, Health, Member};
 
 /// A snapshot that is ready to be fetched.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -242,32 +103,24 @@ impl<'c> Cluster<'c> {
     /// Returns once the node has a majority and all acknowledged writes, whatever its read mode. A server that cannot
     /// tell passes, such as Pyro's own.
     pub async fn ping(&mut self) -> Result<(), ClientError> {
-        let cannot_tell = |error: &ClientError| !error.may_pass() && !error.is_communication();
-        let mut result = self.call("ping", vec![]).await;
-        if result.as_ref().is_err_and(cannot_tell) {
-            // An earlier release needs a majority to say that a lease does not exist.
-            let id = vec![("id", "0".repeat(32).into())];
-            result = call(
-                self.connection,
-                super::object_ids::REGISTRY,
-                "renew_lease",
-                id,
-            )
-            .await;
+        match self.call("ping", vec![]).await {
+            Err(error) if error.may_pass() || error.is_communication() => Err(error),
+            _ => Ok(()),
         }
-        result
-            .err()
-            .filter(|it| !cannot_tell(it))
-            .map_or(Ok(()), Err)
     }
 
-    /// Returns the node's health.
+    /// Returns the health of the cluster, as the node sees it.
     pub async fn health(&mut self) -> Result<Health, ClientError> {
-        self.ask("health", vec![]).await
+        let reply = self.call("health", vec![]).await?;
+        if item(&reply, "findings").is_none() {
+            let (address, feature) = (self.address().clone(), "typed findings".to_owned());
+            return Err(ClientError::Unsupported { address, feature });
+        }
+        typed(self.connection, "health", &reply)
     }
 
     /// Proves one of `keys`, tried in this order, so that this connection may change the cluster. Returns `Ok`
-    /// without a proof if the server has no key to prove or its version has no proofs; the server then decides
+    /// without a proof if the server has no key to prove; the server then decides
     /// about the change itself.
     ///
     /// # Errors
@@ -275,12 +128,13 @@ impl<'c> Cluster<'c> {
     pub async fn prove(&mut self, keys: &[Vec<u8>]) -> Result<(), ClientError> {
         let mut last = Ok(());
         for (index, key) in keys.iter().enumerate() {
-            let (nonce, cluster_id) = match self.challenge().await {
+            let with_id = vec![("with_cluster_id", Value::Bool(true))];
+            let (nonce, cluster_id): (String, String) = match self.ask("challenge", with_id).await {
                 Ok(challenge) => challenge,
-                Err(error) if index == 0 && has_nothing_to_prove(&error) => return Ok(()),
+                Err(error) if index == 0 && error.is_denied() => return Ok(()),
                 Err(error) => return Err(error),
             };
-            let proof = admin::proof(key, &cluster_id, &nonce);
+            let proof = proof(key, &cluster_id, &nonce);
             last = self.ask("authorize", vec![("proof", proof.into())]).await;
             match &last {
                 Err(error) if error.is_denied() => {}
@@ -288,23 +142,6 @@ impl<'c> Cluster<'c> {
             }
         }
         last
-    }
-
-    /// Returns a nonce and the cluster id.
-    async fn challenge(&mut self) -> Result<(String, String), ClientError> {
-        let with_id = vec![("with_cluster_id", Value::Bool(true))];
-        match self.ask("challenge", with_id).await {
-            // An earlier release tells the id only to clients that may read.
-            Err(error)
-                if error
-                    .exception()
-                    .is_some_and(|it| it.class.name() == "TypeError") =>
-            {
-                let nonce = self.ask("challenge", vec![]).await?;
-                Ok((nonce, self.status().await?.cluster_id.unwrap_or_default()))
-            }
-            challenge => challenge,
-        }
     }
 
     /// Reserves the id of a node that will join: `node_id`, or the next free one. Returns the id.
@@ -408,17 +245,28 @@ async fn call(
         .map(|(name, value)| (name.to_owned(), value))
         .collect();
     let reply = connection.call(object, method, vec![], arguments);
-    reply.await.map_err(without_object)
+    reply
+        .await
+        .map_err(|error| name_what_is_missing(object, method, error))
 }
 
-/// Replaces the exception for an unknown object by [`ClientError::NotHearth`].
-pub(crate) fn without_object(error: ClientError) -> ClientError {
-    match error {
-        ClientError::Remote { address, exception } if is_unknown_object(&exception) => {
-            ClientError::NotHearth { address }
+/// Replaces the exceptions by which a server reports that it lacks the object, the method or one of its arguments.
+pub(crate) fn name_what_is_missing(object: &str, method: &str, error: ClientError) -> ClientError {
+    let ClientError::Remote { address, exception } = &error else {
+        return error;
+    };
+    let (address, text) = (address.clone(), exception.text());
+    let feature = match exception.class.name() {
+        "DaemonError" if text.starts_with("unknown object") => {
+            return ClientError::NotHearth { address };
         }
-        error => error,
-    }
+        "AttributeError" => format!("{object}.{method}"),
+        "TypeError" if text.contains("unexpected keyword argument") => {
+            format!("an argument of {object}.{method}")
+        }
+        _ => return error,
+    };
+    ClientError::Unsupported { address, feature }
 }
 
 /// The bytes in a value: plain bytes, or the dict of base64 text that serpent and json give.
@@ -430,19 +278,6 @@ fn bytes(value: &Value) -> Option<Vec<u8>> {
         Some("base64") => BASE64_STANDARD.decode(item(value, "data")?.as_str()?).ok(),
         _ => None,
     }
-}
-
-/// Returns true for the exception by which the daemons of Pyro and Hearth report an unknown object.
-fn is_unknown_object(exception: &hearth_wire::Exception) -> bool {
-    exception.class.name() == "DaemonError" && exception.text().starts_with("unknown object")
-}
-
-/// Returns true if the server refuses a challenge because it has no key, or does not know the method.
-fn has_nothing_to_prove(error: &ClientError) -> bool {
-    let is_unknown = error
-        .exception()
-        .is_some_and(|exception| exception.class.name() == "AttributeError");
-    error.is_denied() || is_unknown
 }
 
 /// Converts a node id to a Python int. An id above the range of i64 becomes `i64::MAX`, which is no member's
@@ -513,9 +348,9 @@ mod tests {
             ("epoch", Value::Int(3)),
         ]);
         let status: ClusterStatus = serde_json::from_value(json(&status)).expect("a status");
-        assert_eq!(status.members[0].role, Some(Role::Leader));
+        assert_eq!(status.members[0].role, Some(crate::Role::Leader));
         assert_eq!(status.members[0].alarms, ["disk nearly full"]);
-        assert_eq!(status.members[0].more["disk_free"], Json::from(1_u64 << 40));
+        assert_eq!(status.members[0].disk_free, Some(1 << 40));
         let printed = serde_json::to_value(&status).expect("json");
         assert_eq!(printed["epoch"], Json::from(3));
         assert_eq!(printed["members"][0]["disk_free"], Json::from(1_u64 << 40));

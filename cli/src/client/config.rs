@@ -250,11 +250,12 @@ impl Config {
             Some(())
         });
         read("PYRO_NS_LOOKUP_DELAY", Expected::Seconds, &mut |value| {
-            config.lookup_delay = seconds(value)?;
+            config.lookup_delay = hearth_text::parse_duration(value)?;
             Some(())
         });
         read("PYRO_COMMTIMEOUT", Expected::Seconds, &mut |value| {
-            config.connect.timeout = Some(seconds(value)?).filter(|time| !time.is_zero());
+            config.connect.timeout =
+                Some(hearth_text::parse_duration(value)?).filter(|time| !time.is_zero());
             Some(())
         });
         read("PYRO_SERIALIZER", Expected::Serializer, &mut |value| {
@@ -332,10 +333,6 @@ fn pickle(name: &str) -> Option<Serializer> {
 
 fn port(text: &str) -> Option<u16> {
     u16::try_from(python_int(text)?).ok()
-}
-
-fn seconds(text: &str) -> Option<Duration> {
-    Duration::try_from_secs_f64(text.trim().parse().ok()?).ok()
 }
 
 /// Converts an address of `BROADCAST_ADDRS`. Pyro4 writes an empty address as two quotes.

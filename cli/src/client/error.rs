@@ -119,12 +119,12 @@ pub enum ClientError {
         /// The server.
         address: Address,
     },
-    /// The server is a version of Hearth from before this method or condition. Nothing was changed.
+    /// The server is a version of Hearth from before this method or argument. Nothing was changed.
     #[error("the name server at {address} is an older version of Hearth, without {feature}")]
     Unsupported {
         /// The server.
         address: Address,
-        /// The method or condition that it lacks.
+        /// What it lacks.
         feature: String,
     },
     /// The serializer cannot express the arguments.

@@ -5,12 +5,12 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 
 use super::address::Address;
-use super::cluster::{Cluster, Member, MemberStatus, ask};
+use super::cluster::ask;
 use super::config::NS_PORT;
-use super::connection::Connection;
 use super::error::ClientError;
 use super::name_server::NameServer;
 use super::object_ids::{CLUSTER, REGISTRY};
+use super::status::{Member, MemberStatus};
 
 /// Maximum number of members that are learned, voters first.
 const COUNT_MAX: u8 = 16;
@@ -23,8 +23,8 @@ const READ_MODES: [&str; 3] = ["linearizable", "available", "stale"];
 pub(super) struct Offer {
     /// Identifies the registry.
     run: String,
-    /// Its `--reads`, which releases before 0.5.0 do not tell.
-    reads: Option<String>,
+    /// Its `--reads`.
+    reads: String,
 }
 
 impl Offer {
@@ -38,13 +38,8 @@ impl Offer {
         let Some(given) = given.filter(|given| given.run == self.run) else {
             return Some("it belongs to another cluster");
         };
-        let weakness = |it: &Self| {
-            READ_MODES
-                .iter()
-                .position(|mode| it.reads.as_deref() == Some(mode))
-        };
-        let both = weakness(self).zip(weakness(given));
-        both.is_some_and(|(own, given)| own > given)
+        let weakness = |it: &Self| READ_MODES.iter().position(|mode| it.reads == *mode);
+        (weakness(self) > weakness(given))
             .then_some("its --reads is weaker than that of the given node")
     }
 }
@@ -59,8 +54,6 @@ pub(super) struct Learned {
     voter_ids: Vec<u64>,
     /// The membership, once each of its voters has reported its address.
     complete: Vec<Member>,
-    /// True once a node was older than 0.6.0, and could only tell all members.
-    is_older: bool,
 }
 
 impl Learned {
@@ -91,24 +84,6 @@ pub(super) async fn learn_offer(
     Ok(true)
 }
 
-/// Returns as many members as are learned; `None` if the cluster cannot limit them.
-async fn first_members(
-    connection: &mut Connection,
-    learned: &Mutex<Learned>,
-) -> Result<Option<Vec<Member>>, ClientError> {
-    if learned.lock().is_older {
-        return Ok(None);
-    }
-    let limit = vec![("limit", Value::Int(COUNT_MAX.into()))];
-    match ask(connection, CLUSTER, "members", limit).await {
-        Err(ClientError::Remote { .. }) => {
-            learned.lock().is_older = true;
-            Ok(None)
-        }
-        members => members.map(Some),
-    }
-}
-
 /// Brings the members up to date.
 pub(super) async fn learn_members(
     server: &mut NameServer,
@@ -119,19 +94,11 @@ pub(super) async fn learn_members(
         Address::Unix(_) => NS_PORT,
     };
     let connection = server.connection().await?;
-    let first = first_members(connection, learned).await?;
-    let is_older = first.is_none();
-    let mut members = match first {
-        Some(members) => members,
-        None => Cluster::on(connection).members().await?,
-    };
+    let limit = vec![("limit", Value::Int(COUNT_MAX.into()))];
+    let mut members: Vec<Member> = ask(connection, CLUSTER, "members", limit).await?;
+    members.truncate(COUNT_MAX.into());
     {
         let mut learned = learned.lock();
-        // A learner often reads more weakly than the voters, which earlier releases do not tell.
-        let tells_reads = learned.offer.as_ref().is_some_and(|it| it.reads.is_some());
-        members.retain(|member| member.voter || tells_reads);
-        members.sort_by_key(|member| !member.voter);
-        members.truncate(COUNT_MAX.into());
         if learned.complete == members {
             return Ok(());
         }
@@ -149,10 +116,7 @@ pub(super) async fn learn_members(
         let voters = members.iter().filter(|member| member.voter);
         learned.voter_ids = voters.map(|member| member.id).collect();
     }
-    let status: Vec<MemberStatus> = match is_older {
-        true => Cluster::on(connection).status().await?.members,
-        false => ask(connection, CLUSTER, "addresses", vec![]).await?,
-    };
+    let status: Vec<MemberStatus> = ask(connection, CLUSTER, "addresses", vec![]).await?;
     let mut learned = learned.lock();
     for (id, address) in &mut learned.addresses {
         let reported = status

@@ -18,6 +18,7 @@ pub(crate) mod record;
 pub(crate) mod registry;
 pub(crate) mod repr;
 pub(crate) mod resolve;
+pub(crate) mod status;
 mod stream;
 pub(crate) mod tls_fault;
 pub(crate) mod tls_files;

@@ -16,11 +16,12 @@ use super::broadcast::{
     BROADCAST_ROUND_COUNT, BROADCAST_WAIT, address_in, broadcast_socket, receive_answer,
     send_requests,
 };
-use super::cluster::{Cluster, ClusterStatus, MemberStatus};
+use super::cluster::Cluster;
 use super::config::{Config, ConnectOptions, NS_PORT};
 use super::error::{Attempt, ClientError};
 use super::hosts::{is_this_machine, resolve_host};
 use super::name_server::NameServer;
+use super::status::{ClusterStatus, MemberStatus};
 
 /// Maximum number of servers that are asked for their members.
 const SERVER_COUNT_MAX: usize = 16;
@@ -152,8 +153,7 @@ async fn check(mut server: NameServer, named: Address) -> Result<NameServer, Str
     if !is_among(&named, status.client_addresses(server.address())).await {
         return Err(stranger());
     }
-    let is_unready =
-        |it: &MemberStatus| Some(it.id) == status.answered_by && it.ready == Some(false);
+    let is_unready = |it: &MemberStatus| Some(it.id) == status.answered_by && !it.ready;
     match status.members.iter().any(is_unready) {
         true => Err("not ready".to_owned()),
         false => Ok(server),
@@ -218,9 +218,8 @@ impl ClusterStatus {
             let peer_host = hearth_net::host_of(member.peer_addr.as_deref().unwrap_or_default());
             let mut found = Vec::new();
             if let Some((host, port)) = reported(member) {
-                let floating = member.more.get("floating");
-                let floating = floating.and_then(|it| it.get("address")?.as_str());
-                found.extend(floating.map(|it| Address::tcp(it, port)));
+                let floating = member.floating.as_ref();
+                found.extend(floating.map(|it| Address::tcp(it.address.to_string(), port)));
                 found.push(Address::tcp(host, port));
             } else if member.ns_addr.is_none() && !peer_host.is_empty() {
                 let ports = voter_ports.iter().take(SERVER_COUNT_MAX);
@@ -251,7 +250,7 @@ mod tests {
     fn a_cluster_has_its_members_and_its_floating_address_but_not_their_loopback() {
         let members = json!([
             {"id": 1, "voter": true, "peer_addr": "alpha:9092", "ns_addr": null},
-            {"id": 2, "voter": true, "peer_addr": "beta:9092", "ns_addr": "beta:9190", "floating": {"address": "10.9.0.100"}},
+            {"id": 2, "voter": true, "peer_addr": "beta:9092", "ns_addr": "beta:9190", "floating": {"address": "10.9.0.100", "held": true, "checked": true, "file": ""}},
             {"id": 3, "peer_addr": "desk:9092", "ns_addr": "localhost:9090"},
             {"id": 4, "peer_addr": "127.0.0.4:9092", "ns_addr": "127.0.0.4:9090"},
         ]);

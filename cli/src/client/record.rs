@@ -20,6 +20,12 @@ pub struct NameQuery {
     pub tags_all: Vec<String>,
     /// The name has at least one of these tags.
     pub tags_any: Vec<String>,
+    /// A text as in the search box of the web page.
+    pub search: Option<String>,
+    /// The name has this health.
+    pub health: Option<NameHealth>,
+    /// True for only the names that another machine has registered with a loopback address.
+    pub is_loopback: bool,
 }
 
 /// The result of the health checks of a name.
@@ -53,7 +59,7 @@ impl fmt::Display for NameHealth {
     }
 }
 
-/// The record of a name. Times are as in RFC 3339. An older version of Hearth reports no lease and an unknown health.
+/// The record of a name. Times are as in RFC 3339.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Record {
@@ -75,7 +81,6 @@ pub struct Record {
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<String>,
     /// The result of the health checks.
-    #[serde(default)]
     pub health: NameHealth,
     /// The time since which the name has this health.
     pub health_since: Option<String>,
@@ -86,40 +91,7 @@ pub struct Record {
 impl Record {
     /// Returns a number that is greater than that of each earlier registration with a lease. `None` without a lease.
     pub fn fencing_token(&self) -> Option<u64> {
-        self.lease.as_ref()?;
-        if let Some(token) = &self.token {
-            return token.parse().ok();
-        }
-        // With a server that sends none, it follows from the revision.
-        let (index, position) = self.revision.split_once('.')?;
-        index
-            .parse::<u64>()
-            .ok()?
-            .checked_mul(1000)?
-            .checked_add(position.parse().ok()?)
-    }
-}
-
-/// The conditions for a page of records; every one must hold.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct RecordQuery {
-    /// The conditions on names and tags.
-    pub names: NameQuery,
-    /// A text as in the search box of the web page.
-    pub search: Option<String>,
-    /// The name has this health.
-    pub health: Option<NameHealth>,
-    /// True for only the names that another machine has registered with a loopback address.
-    pub is_loopback: bool,
-}
-
-impl From<NameQuery> for RecordQuery {
-    fn from(names: NameQuery) -> Self {
-        Self {
-            names,
-            ..Self::default()
-        }
+        self.token.as_ref()?.parse().ok()
     }
 }
 

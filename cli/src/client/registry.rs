@@ -8,51 +8,16 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::cluster::{ask, typed, without_object};
+use super::cluster::{ask, name_what_is_missing, typed};
 use super::connection::Connection;
 use super::error::ClientError;
 use super::object_ids::REGISTRY;
-use super::record::{NameQuery, Record, RecordPage, RecordQuery};
+use super::record::{NameQuery, Record, RecordPage};
 use super::undo::{PastChange, Undone};
 use super::watch::{Change, Watch};
 
 /// The start of the id of a lock's lease.
 const LOCK_MARK: &str = "10cced";
-
-/// A page of names.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FoundNames {
-    /// The revision that the page has at least. [`Registry::events`] continues from here.
-    pub revision: String,
-    /// Number of names in the whole registry that the query selects, or a lower bound of it.
-    pub total: u64,
-    /// True if `total` is the number.
-    pub total_is_exact: bool,
-    /// Number of all names in the registry.
-    pub registered: u64,
-    /// The `after` of the next page; `None` after the last one.
-    pub next: Option<String>,
-    /// The names in their order. There may be fewer than requested although there is a next page.
-    pub names: Vec<FoundName>,
-}
-
-/// A name in a page.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FoundName {
-    /// The name.
-    pub name: String,
-    /// Its URI, as it was registered.
-    pub uri: String,
-    /// Its tags in their order.
-    pub metadata: Vec<String>,
-    /// The revision of the last change.
-    pub revision: String,
-    /// The revision of the first registration since the name last did not exist.
-    pub created: String,
-    /// The time when the node applied the last change, as in RFC 3339; `None` if the node has no record of it.
-    #[serde(default)]
-    pub changed_at: Option<String>,
-}
 
 /// Changes in their order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +47,7 @@ pub struct Lease {
 /// The registry's methods, called over a connection to any node of Hearth.
 ///
 /// Besides the errors that every call can have, each method fails with [`ClientError::NotHearth`] if the server is
-/// another program, or a version of Hearth without this object, and with [`ClientError::Unsupported`] if that version
+/// another program, and with [`ClientError::Unsupported`] if its version of Hearth
 /// lacks the method. [`ClientError::naming_kind`] tells the server's refusals apart; the methods name those kinds.
 ///
 /// ```no_run
@@ -109,66 +74,17 @@ impl<'c> Registry<'c> {
         Self { connection }
     }
 
-    /// Returns the next `limit` names after the name `after`, or the first ones; at most 1,000.
+    /// Returns the records of the next `limit` names after the name `after`, or of the first ones; at most 1,000.
     ///
     /// # Errors
-    /// `NamingError` for an invalid regular expression and without a quorum, and those of [`Registry`].
+    /// `NamingError` for an invalid regular expression and without a quorum, `ValueError` for an invalid search, and those of
+    /// [`Registry`].
     pub async fn find(
         &mut self,
         query: &NameQuery,
         after: Option<&str>,
         limit: u32,
-    ) -> Result<FoundNames, ClientError> {
-        self.page(vec![], query, after, limit).await
-    }
-
-    /// Like [`Self::find`], for the names that `search` also finds. That is a text as in the search box of the web page.
-    /// Returns `None` if the version of the node cannot search so.
-    ///
-    /// # Errors
-    /// `ValueError` for an invalid search, and those of [`Self::find`].
-    pub async fn search(
-        &mut self,
-        search: &str,
-        query: &NameQuery,
-        after: Option<&str>,
-        limit: u32,
-    ) -> Result<Option<FoundNames>, ClientError> {
-        let more = vec![("search", text(search))];
-        match self.page(more, query, after, limit).await {
-            Err(ClientError::Unsupported { .. }) => Ok(None),
-            page => page.map(Some),
-        }
-    }
-
-    /// Like [`Self::find`], with the lease and the health of each name, and with more conditions.
-    ///
-    /// # Errors
-    /// Those of [`Self::search`]. [`ClientError::Unsupported`] if the version of the node lacks a condition.
-    pub async fn records(
-        &mut self,
-        query: &RecordQuery,
-        after: Option<&str>,
-        limit: u32,
     ) -> Result<RecordPage, ClientError> {
-        let more = [
-            query.search.as_ref().map(|search| ("search", text(search))),
-            query.health.map(|health| ("health", text(health.as_str()))),
-            query.is_loopback.then_some(("loopback", Value::Bool(true))),
-        ];
-        let more = more.into_iter().flatten().collect();
-        self.page(more, &query.names, after, limit).await
-    }
-
-    /// Returns a page. `more` has the conditions that not all versions know.
-    async fn page<T: DeserializeOwned>(
-        &mut self,
-        more: Vec<(&str, Value)>,
-        query: &NameQuery,
-        after: Option<&str>,
-        limit: u32,
-    ) -> Result<T, ClientError> {
-        let last_key = more.last().map(|(key, _)| *key);
         let mut conditions = vec![
             ("prefix".into(), text(&query.prefix)),
             ("contains".into(), text(&query.contains)),
@@ -179,22 +95,21 @@ impl<'c> Registry<'c> {
             ("metadata_all".into(), tags(&query.tags_all)),
             ("metadata_any".into(), tags(&query.tags_any)),
         ];
-        conditions.extend(more.into_iter().map(|(key, value)| (text(key), value)));
+        if let Some(search) = &query.search {
+            conditions.push(("search".into(), text(search)));
+        }
+        if let Some(health) = query.health {
+            conditions.push(("health".into(), text(health.as_str())));
+        }
+        if query.is_loopback {
+            conditions.push(("loopback".into(), Value::Bool(true)));
+        }
         let arguments = vec![
             ("query", Value::Dict(conditions)),
             ("after", after.map_or(Value::None, text)),
             ("limit", Value::Int(limit.into())),
         ];
-        let page = ask(self.connection, REGISTRY, "find", arguments).await;
-        page.map_err(|error| match (error, last_key) {
-            (ClientError::Remote { address, exception }, Some(key))
-                if exception.text().starts_with("unknown key in the query") =>
-            {
-                let feature = format!("the condition '{key}'");
-                ClientError::Unsupported { address, feature }
-            }
-            (error, _) => error,
-        })
+        self.ask("find", arguments).await
     }
 
     /// Returns the next `limit` changes after the revision `since`, at most 1,000. Without `since` there are none, and
@@ -211,7 +126,7 @@ impl<'c> Registry<'c> {
             ("since", since.map_or(Value::None, text)),
             ("limit", Value::Int(limit.into())),
         ];
-        ask(self.connection, REGISTRY, "events", arguments).await
+        self.ask("events", arguments).await
     }
 
     /// Returns the text that identifies the registry. A restore changes it, and so does a restart without RocksDB.
@@ -244,72 +159,44 @@ impl<'c> Registry<'c> {
         let reply = self
             .connection
             .call_waiting(REGISTRY, "wait", args, timeout);
-        let reply = reply.await.map_err(|error| without_method("wait", error))?;
+        let reply = reply
+            .await
+            .map_err(|error| name_what_is_missing(REGISTRY, "wait", error))?;
         typed(self.connection, "wait", &reply)
     }
 
     /// Opens a stream of the changes of the names that begin with `prefix`, after the revision `since` or from now on.
     ///
-    /// # Errors
-    /// `ValueError` for an invalid revision.
-    pub async fn watch(self, prefix: &str, since: Option<&str>) -> Result<Watch<'c>, ClientError> {
-        let args = vec![text(prefix), since.map_or(Value::None, text)];
-        self.open_watch(args).await
-    }
-
-    /// As [`Self::watch`]. After each `interval` without a change, a node that has a majority sends the event `progress`,
-    /// which has only a revision. A longer silence thus means that another node should be asked.
+    /// With `progress`, a node that has a majority sends the event `progress` after each such time without a change. It has
+    /// only a revision. A longer silence thus means that another node should be asked.
     ///
     /// # Errors
-    /// Also a `TypeError` from an earlier release.
-    pub async fn watch_with_progress(
+    /// `ValueError` for an invalid revision.
+    pub async fn watch(
         self,
         prefix: &str,
         since: Option<&str>,
-        interval: Duration,
+        progress: Option<Duration>,
     ) -> Result<Watch<'c>, ClientError> {
-        let interval = Value::Float(interval.as_secs_f64());
-        self.open_watch(vec![
-            text(prefix),
-            since.map_or(Value::None, text),
-            interval,
-        ])
-        .await
-    }
-
-    async fn open_watch(self, args: Vec<Value>) -> Result<Watch<'c>, ClientError> {
+        let mut args = vec![text(prefix), since.map_or(Value::None, text)];
+        args.extend(progress.map(seconds));
         let id = self.connection.open_stream(REGISTRY, "watch", args).await;
-        let id = id.map_err(|error| without_method("watch", error))?;
+        let id = id.map_err(|error| name_what_is_missing(REGISTRY, "watch", error))?;
         Ok(Watch::new(self.connection, id))
     }
 
     /// Returns the last `count` changes of a name among those that the node keeps, newest first.
-    pub async fn history(&mut self, name: &str, count: u32) -> Result<Vec<Change>, ClientError> {
-        let arguments = vec![("name", text(name)), ("count", Value::Int(count.into()))];
-        self.ask("history", arguments).await
-    }
-
-    /// As [`Self::history`], with the time of each change. A release before 0.6.0 tells no times.
-    pub async fn history_with_times(
+    pub async fn history(
         &mut self,
         name: &str,
         count: u32,
     ) -> Result<Vec<PastChange>, ClientError> {
-        let arguments = [
+        let arguments = vec![
             ("name", text(name)),
             ("count", Value::Int(count.into())),
             ("times", Value::Bool(true)),
         ];
-        match self.ask("history", arguments.to_vec()).await {
-            Err(error)
-                if error
-                    .exception()
-                    .is_some_and(|it| it.class.name() == "TypeError") =>
-            {
-                self.ask("history", arguments[..2].to_vec()).await
-            }
-            changes => changes,
-        }
+        self.ask("history", arguments).await
     }
 
     /// Registers again the names that the removal at `revision` took, except those that had a lease or have been
@@ -329,7 +216,6 @@ impl<'c> Registry<'c> {
     ///
     /// # Errors
     /// Those of [`Self::undo`].
-    #[doc(hidden)]
     pub async fn undo_since(
         &mut self,
         since: &str,
@@ -445,7 +331,7 @@ impl<'c> Registry<'c> {
             ("id", text(id)),
         ];
         match self.ask("grant_lease", arguments).await {
-            Err(error) if is_unknown_argument(&error) => self.grant_lease(duration).await.map(Some),
+            Err(ClientError::Unsupported { .. }) => self.grant_lease(duration).await.map(Some),
             result => result,
         }
     }
@@ -475,7 +361,8 @@ impl<'c> Registry<'c> {
     pub async fn release_lease(&mut self, id: &str) -> Result<u64, ClientError> {
         let arguments = vec![("id", text(id)), ("force", Value::Bool(true))];
         match self.ask("revoke_lease", arguments).await {
-            Err(error) if is_unknown_argument(&error) => self.revoke_lease(id).await,
+            // A node of 0.8.0 needs no force.
+            Err(ClientError::Unsupported { .. }) => self.revoke_lease(id).await,
             result => result,
         }
     }
@@ -499,34 +386,13 @@ impl<'c> Registry<'c> {
         self.ask("keep_addresses", vec![]).await
     }
 
-    /// Calls a method that not all versions have.
     async fn ask<T: DeserializeOwned>(
         &mut self,
         method: &str,
         arguments: Vec<(&str, Value)>,
     ) -> Result<T, ClientError> {
-        let reply = ask(self.connection, REGISTRY, method, arguments).await;
-        reply.map_err(|error| without_method(method, error))
+        ask(self.connection, REGISTRY, method, arguments).await
     }
-}
-
-/// Replaces the exceptions by which a server reports that it lacks the object or `method`.
-fn without_method(method: &str, error: ClientError) -> ClientError {
-    match error {
-        ClientError::Remote { address, exception }
-            if exception.class.name() == "AttributeError" =>
-        {
-            let feature = format!("{REGISTRY}.{method}");
-            ClientError::Unsupported { address, feature }
-        }
-        error => without_object(error),
-    }
-}
-
-/// Returns true for the exception by which a node of an earlier release refuses an argument that it does not know.
-fn is_unknown_argument(error: &ClientError) -> bool {
-    let exception = error.exception();
-    exception.is_some_and(|it| it.class.name() == "TypeError")
 }
 
 fn seconds(duration: Duration) -> Value {

@@ -25,11 +25,9 @@ pub struct Undone {
     /// The others.
     pub skipped: Vec<SkippedName>,
     /// The revision at which the removals of `undo_since` begin.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
     /// The revision at which they end.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
 }

@@ -43,7 +43,7 @@ impl Change {
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let mut name_server = locate_ns(None, None, &Config::default()).await?;
 /// let registry = Registry::on(name_server.connection().await?);
-/// let mut watch = registry.watch("lab.", None).await?;
+/// let mut watch = registry.watch("lab.", None, None).await?;
 /// let change = watch.next().await?;
 /// println!("{} {}", change.event, change.name);
 /// # Ok(())

@@ -252,10 +252,9 @@ impl From<HealthArg> for NameHealth {
 }
 
 pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
-    text.parse()
-        .ok()
-        .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
-        .ok_or_else(|| "expected a number of seconds, 0 or more".into())
+    hearth_text::parse_duration(text).ok_or_else(|| {
+        "expected a number of seconds, 0 or more, or a duration such as 90s or 10m".into()
+    })
 }
 
 /// Returns the tags of a command line, each once.

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use crate::nsctl::failure::Failure;
+use crate::nsctl::failure::{Failure, refused};
 
 /// The form of confirmation before many entries are removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +33,24 @@ impl Confirm {
             *self = Self::Assumed;
         }
         Ok(is_yes)
+    }
+
+    /// Asks the question, and refuses with `reason` and `hint` unless the answer is yes.
+    pub(crate) fn require(
+        &mut self,
+        question: &str,
+        reason: &str,
+        hint: &str,
+    ) -> Result<(), Failure> {
+        match self.is_sure(question) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(refused(reason, hint)),
+            Err(Failure::EndOfInput) => Err(refused(
+                reason,
+                &format!("{hint}; --yes skips the confirmation"),
+            )),
+            Err(failure) => Err(failure),
+        }
     }
 }
 

@@ -4,8 +4,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use hearth_cli::bench::BenchError;
 use hearth_cli::{Address, Attempt, ClientError, TlsFault};
+use hearth_load::LoadError;
 use hearth_wire::NamingErrorKind;
 use hearth_wire::repr::str_repr;
 
@@ -16,6 +16,9 @@ use crate::nsctl::exit_code::{
 
 const OUTCOME_UNKNOWN_HINT: &str =
     "the change may or may not have been applied; check before you retry";
+
+/// The way out for a cluster whose nodes this release cannot talk to.
+pub(crate) const UPGRADE_HINT: &str = "upgrade hearthd to 0.8.0 first, with the nsctl of that release, or stop all nodes and upgrade them together";
 
 pub(crate) const TAKEN_HINT: &str = "`nsctl register --replace` replaces the existing entry";
 
@@ -76,7 +79,7 @@ pub(crate) enum Failure {
     /// Standard output is not a terminal, and the command needs one.
     NoTerminal,
     /// A load could not be run.
-    Bench(BenchError),
+    Bench(LoadError),
 }
 
 impl From<ClientError> for Failure {
@@ -91,8 +94,8 @@ impl From<io::Error> for Failure {
     }
 }
 
-impl From<BenchError> for Failure {
-    fn from(error: BenchError) -> Self {
+impl From<LoadError> for Failure {
+    fn from(error: LoadError) -> Self {
         Self::Bench(error)
     }
 }
@@ -347,7 +350,7 @@ fn client_hint(error: &ClientError) -> String {
             "the lease has expired or was revoked, or the id is wrong; `nsctl lease grant SECONDS` creates a new one".into()
         }
         (_, ClientError::Unsupported { .. }) => {
-            "upgrade hearthd on all nodes; `nsctl cluster status` shows their versions".into()
+            format!("this nsctl needs hearthd 0.8.0 or later: {UPGRADE_HINT}")
         }
         (Kind::BadRegex, _) => {
             "expected a Python regular expression, which must match at the start of the name".into()

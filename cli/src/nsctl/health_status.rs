@@ -5,10 +5,9 @@
 
 use std::time::{Duration, Instant};
 
+use hearth_admin::findings::Finding;
 use hearth_admin::findings::Severity::{Error, Pending, Warning};
-use hearth_admin::findings::{Finding, Kind};
-use hearth_cli::{ClientError, Cluster, Health, MemberStatus};
-use serde::de::DeserializeOwned;
+use hearth_cli::{ClientError, Cluster, Health};
 use tokio::task::JoinSet;
 
 /// The longest wait for probes. A node takes up to 12 s to find that a connection fails, or that an address has no holder.
@@ -26,68 +25,9 @@ const CONNECT_COUNT_MAX: usize = 10;
 /// Time between two requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Returns the value of a key of the health status. `None` from a release that does not have it.
-pub(crate) fn key<T: DeserializeOwned>(health: &Health, key: &str) -> Option<T> {
-    T::deserialize(health.more.get(key)?).ok()
-}
-
-/// Returns the findings, errors first.
-pub(crate) fn findings(health: &Health) -> Vec<Finding> {
-    key(health, "findings").unwrap_or_else(|| parse_earlier_release(health))
-}
-
-/// Derives the findings from the sentences of a release before 0.7.0, which sends no typed ones.
-fn parse_earlier_release(health: &Health) -> Vec<Finding> {
-    let texts = |name| key::<Vec<String>>(health, name).unwrap_or_default();
-    let mut findings = Vec::new();
-    let mut add = |kind, severity, text: &str| {
-        findings.push(Finding {
-            kind,
-            node: None,
-            severity,
-            text: text.to_owned(),
-        });
-    };
-    // `reason` first says why the node itself does not serve, and then repeats the alarms that are errors.
-    let reason = health.reason.as_deref().unwrap_or_default();
-    let first_alarm = health
-        .alarms
-        .iter()
-        .filter_map(|alarm| reason.find(alarm))
-        .min();
-    let own_reason = reason[..first_alarm.unwrap_or(reason.len())].trim_end_matches("; ");
-    if own_reason.starts_with("no majority") {
-        add(Kind::NoMajority, Error, own_reason);
-    } else if !own_reason.is_empty() {
-        add(Kind::NotServing, Error, own_reason);
-    }
-    let failed_probes = texts("failed_trials");
-    for alarm in &health.alarms {
-        let is_failed_probe = failed_probes.iter().any(|probe| alarm.ends_with(probe));
-        let is_error = !health.healthy && (reason.is_empty() || reason.contains(alarm));
-        if is_failed_probe {
-            // The sentence does not say which probe has failed. Assume a connection, which makes it unsafe to stop a voter.
-            add(Kind::Connection, Error, alarm);
-        } else if is_error {
-            add(Kind::Other, Error, alarm);
-        } else {
-            add(Kind::Other, Warning, alarm);
-        }
-    }
-    for text in texts("not_known") {
-        add(Kind::Connection, Pending, &text);
-    }
-    findings
-}
-
-/// Returns true if the member has said that it is ready.
-pub(crate) fn is_ready(member: &MemberStatus) -> bool {
-    member.reachable && member.ready != Some(false)
-}
-
 /// Returns true if a probe has no result yet.
 pub(crate) fn is_pending(health: &Health) -> bool {
-    findings(health).iter().any(Finding::is_pending)
+    health.findings.iter().any(Finding::is_pending)
 }
 
 /// Returns a finding as a line. `prefix` stands before an error or a warning.
@@ -127,8 +67,7 @@ pub(crate) async fn ask(
             Ok(health) if waited < timeout => health,
             last_result => return (last_result, Duration::ZERO),
         };
-        let unreached = key(&health, "unreached").unwrap_or_default();
-        let has_connected = connect_to_any(unreached).await;
+        let has_connected = connect_to_any(health.unreached.clone()).await;
         if has_connected && first_connected_at.is_none() {
             first_connected_at = Some(Instant::now());
         }
@@ -167,17 +106,15 @@ async fn is_remote(address: String) -> Option<bool> {
     Some(local_ip != peer_ip)
 }
 
-/// Says how many more voters may fail. `None` if the node is of a version that does not tell.
-pub(crate) fn spares_text(health: &Health) -> Option<String> {
-    let count = |name| key::<u64>(health, name);
-    let voters = count("voters")?;
-    let ready = count("voters_ready")?;
-    let outlook = match count("may_fail")? {
+/// Says how many more voters may fail.
+pub(crate) fn spares_text(health: &Health) -> String {
+    let (voters, ready) = (health.voters, health.voters_ready);
+    let outlook = match health.may_fail {
         _ if ready <= voters / 2 => "that is not a majority".to_owned(),
         0 => "none may fail".to_owned(),
         count => format!("{count} may fail"),
     };
-    Some(format!("voters ready: {ready} of {voters}; {outlook}"))
+    format!("voters ready: {ready} of {voters}; {outlook}")
 }
 
 /// Returns the health status in one line, without its reasons.
@@ -187,8 +124,5 @@ pub(crate) fn headline(health: &Health) -> String {
     } else {
         "not healthy"
     };
-    match spares_text(health) {
-        Some(spares) => format!("{word}; {spares}"),
-        None => word.to_owned(),
-    }
+    format!("{word}; {}", spares_text(health))
 }

@@ -5,33 +5,14 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use hearth_admin::proof::fingerprint;
-use hearth_cli::{ClusterStatus, MemberStatus};
-use serde::Deserialize;
+use hearth_cli::{ClusterStatus, Enforced, MemberStatus};
 
-/// What a member has in force. The fingerprints are there only for a caller that has proved the cluster key.
-#[derive(Deserialize)]
-pub(crate) struct Enforced {
-    /// The digest of its access rules.
-    pub(crate) access: String,
-    keys: Vec<String>,
-    /// The fingerprint of its HMAC key; empty without one.
-    pub(crate) hmac_key: Option<String>,
-    /// In the form of RFC 3339.
-    pub(crate) certificate_expires: Option<String>,
-}
-
-impl Enforced {
-    pub(crate) fn of(member: &MemberStatus) -> Option<Self> {
-        Self::deserialize(member.more.get("enforces")?).ok()
-    }
-
-    /// Returns true if it uses the first of the `keys`, and accepts exactly these.
-    pub(crate) fn has_keys(&self, keys: &[Vec<u8>], status: &ClusterStatus) -> bool {
-        let cluster_id = status.cluster_id.as_deref().unwrap_or_default();
-        let expected = &Vec::from_iter(keys.iter().map(|key| fingerprint(key, cluster_id)));
-        self.keys.first() == expected.first()
-            && BTreeSet::from_iter(&self.keys) == BTreeSet::from_iter(expected)
-    }
+/// Returns true if a member uses the first of the `keys`, and accepts exactly these.
+pub(crate) fn has_keys(enforced: &Enforced, keys: &[Vec<u8>], status: &ClusterStatus) -> bool {
+    let cluster_id = status.cluster_id.as_deref().unwrap_or_default();
+    let expected = &Vec::from_iter(keys.iter().map(|key| fingerprint(key, cluster_id)));
+    enforced.keys.first() == expected.first()
+        && BTreeSet::from_iter(&enforced.keys) == BTreeSet::from_iter(expected)
 }
 
 /// Names a member in a message: `node 3 (gamma)`.
@@ -53,14 +34,13 @@ pub(crate) enum MemberState {
 impl MemberState {
     pub(crate) fn of(member: &MemberStatus) -> Self {
         // A member that catches up is alive, even if its link is too full for an answer.
-        let received_bytes = member.more.get("received_bytes");
-        if received_bytes.is_some_and(|bytes| !bytes.is_null()) {
+        if member.received_bytes.is_some() {
             return Self::NotReady;
         }
         match (member.reachable, member.ready) {
             (false, _) => Self::Unreachable,
-            (true, Some(false)) => Self::NotReady,
-            (true, _) => Self::Ready,
+            (true, false) => Self::NotReady,
+            (true, true) => Self::Ready,
         }
     }
 }

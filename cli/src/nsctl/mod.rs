@@ -10,7 +10,6 @@ mod exit_code;
 mod failover;
 mod failure;
 mod file_keys;
-mod floating;
 mod formats;
 mod health_status;
 mod interrupt;

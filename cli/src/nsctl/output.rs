@@ -12,6 +12,7 @@ use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 use hearth_cli::{Listing, NameHealth, Record, Registration, list_repr, set_repr};
 pub(crate) use hearth_text::counted;
+use hearth_text::escape_if;
 use serde_json::{Value as Json, json};
 
 use crate::nsctl::args::Format;
@@ -260,7 +261,7 @@ fn write_table(columns: &[&str], rows: &[Vec<String>], out: &mut impl Write) -> 
     for row in rows {
         table.add_row(
             row.iter()
-                .map(|cell| escaped(cell, hearth_text::is_invisible)),
+                .map(|cell| escape_if(cell, hearth_text::is_invisible)),
         );
     }
     if let Some(column) = table.column_mut(0) {
@@ -281,29 +282,9 @@ fn is_obeyed(character: char) -> bool {
         )
 }
 
-/// The text with the characters that a terminal would obey escaped as in Python.
+/// The text with the characters that a terminal would obey escaped.
 pub(crate) fn visible(text: &str) -> String {
-    escaped(text, is_obeyed)
-}
-
-fn escaped(text: &str, needs_escape: fn(char) -> bool) -> String {
-    let mut out = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            control if control.is_control() => {
-                out.push_str(&format!("\\x{:02x}", u32::from(control)));
-            }
-            hidden if needs_escape(hidden) => out.push_str(&match u32::from(hidden) {
-                code @ ..=0xffff => format!("\\u{code:04x}"),
-                code => format!("\\U{code:08x}"),
-            }),
-            plain => out.push(plain),
-        }
-    }
-    out
+    escape_if(text, is_obeyed)
 }
 
 fn print_json(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
@@ -402,9 +383,9 @@ mod tests {
     fn columns_escape_what_a_terminal_would_obey() {
         let table = printed(&listing(TagStyle::Set), Format::Table);
         insta::assert_snapshot!(table, @r"
-        NAME      URI                      METADATA
-        a\x1b\nb  PYRO:a@h:1               it's,y
-        aa        PYRO:long.object.id@h:2
+        NAME        URI                      METADATA
+        a\u{1b}\nb  PYRO:a@h:1               it's,y
+        aa          PYRO:long.object.id@h:2
         ");
     }
 
@@ -426,7 +407,7 @@ mod tests {
         for (format, escaped) in [
             (
                 Format::Table,
-                r"a\x1bb\x7fc\x9b31md\u202ee\u2066f\u200fGröße 灯",
+                r"a\u{1b}b\u{7f}c\u{9b}31md\u{202e}e\u{2066}f\u{200f}Größe 灯",
             ),
             (
                 Format::Json,
@@ -460,7 +441,7 @@ mod tests {
     fn a_table_shows_characters_without_width() {
         let (name, mut out) = ("la\u{200b}mp\u{e0041}", Vec::new());
         write_table(&["NAME"], &[vec![name.to_owned()]], &mut out).unwrap();
-        assert_eq!(out, b"NAME\nla\\u200bmp\\U000e0041\n");
+        assert_eq!(out, b"NAME\nla\\u{200b}mp\\u{e0041}\n");
         assert_eq!(visible(name), name, "scripts read the other formats");
     }
 }

@@ -2,27 +2,33 @@
 
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use hearth_cli::ClientError;
 use hearth_wire::{Exception, NamingErrorKind};
 
 /// The longest time that a transfer waits without any progress.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The first and the longest pause between two attempts. Limits on calls count per second.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// The pauses between attempts. Limits on calls count per second. The jitter adds up to as much again, so that connections
+/// that were refused together do not come back together.
+const PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(10))
+    .with_max_delay(Duration::from_millis(500))
+    .with_jitter()
+    .without_max_times();
 
 /// The pauses since the last progress.
 #[derive(Debug)]
 pub(crate) struct Patience {
     since: Instant,
-    pause: Duration,
+    pauses: ExponentialBackoff,
 }
 
 impl Patience {
     pub(crate) fn new() -> Self {
         Self {
             since: Instant::now(),
-            pause: PAUSE.0,
+            pauses: PAUSES.build(),
         }
     }
 
@@ -33,12 +39,14 @@ impl Patience {
 
     /// Pauses before the next attempt. Returns false at once if there should be none.
     pub(crate) async fn wait(&mut self) -> bool {
-        if self.since.elapsed() >= WAIT_MAX {
+        let Some(pause) = self
+            .pauses
+            .next()
+            .filter(|_| self.since.elapsed() < WAIT_MAX)
+        else {
             return false;
-        }
-        // Connections that were refused together do not come back together.
-        tokio::time::sleep(self.pause.mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
-        self.pause = (self.pause * 2).min(PAUSE.1);
+        };
+        tokio::time::sleep(pause).await;
         true
     }
 

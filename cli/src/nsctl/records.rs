@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hearth_cli::{
-    ClientError, Listing, NAME_SERVER, NameServer, Record, RecordQuery, Registration, Registry,
+    ClientError, Listing, NAME_SERVER, NameQuery, NameServer, Record, Registration, Registry,
 };
 use hearth_wire::NamingErrorKind;
 
@@ -15,24 +15,16 @@ const PAGE_LEN: u32 = 1000;
 /// Records by name.
 pub(crate) type Records = BTreeMap<String, Record>;
 
-/// Returns true if the server is one of Pyro, or a version of Hearth without the method or condition.
-pub(crate) fn is_unsupported(error: &ClientError) -> bool {
-    matches!(
-        error,
-        ClientError::NotHearth { .. } | ClientError::Unsupported { .. }
-    )
-}
-
 /// Returns all records that `query` selects. Their pages are of different moments.
 pub(crate) async fn find(
     server: &mut NameServer,
-    query: &RecordQuery,
+    query: &NameQuery,
 ) -> Result<Records, ClientError> {
     let mut registry = Registry::on(server.connection().await?);
     let (mut records, mut after) = (Records::new(), None::<String>);
     let mut patience = Patience::new();
     loop {
-        let page = match registry.records(query, after.as_deref(), PAGE_LEN).await {
+        let page = match registry.find(query, after.as_deref(), PAGE_LEN).await {
             Err(error) if patience.wait_if_busy(&error).await => continue,
             page => page?,
         };
@@ -45,20 +37,16 @@ pub(crate) async fn find(
     }
 }
 
-/// Like [`find`]; `None` for a server that has neither leases nor health checks. Returns no records for a query that only
+/// Like [`find`]; `None` for a name server of Pyro. Returns no records for a query that only
 /// a list can answer; [`complete`] then fetches them.
 pub(crate) async fn find_if_any(
     server: &mut NameServer,
-    query: &RecordQuery,
+    query: &NameQuery,
 ) -> Result<Option<Records>, ClientError> {
-    // Older versions have `find`, but not `get`.
-    match get(server, NAME_SERVER).await {
-        Ok(_) => match find(server, query).await {
-            Err(error) if exceeds_a_page(&error) => Ok(Some(Records::new())),
-            found => found.map(Some),
-        },
-        Err(error) if is_unsupported(&error) => Ok(None),
-        Err(error) => Err(error),
+    match find(server, query).await {
+        Err(ClientError::NotHearth { .. }) => Ok(None),
+        Err(error) if exceeds_a_page(&error) => Ok(Some(Records::new())),
+        found => found.map(Some),
     }
 }
 
@@ -94,7 +82,7 @@ pub(crate) async fn complete(
 
 /// Returns all entries in two parts: those without a lease, and those with one.
 pub(crate) async fn list_all(server: &mut NameServer) -> Result<(Listing, Listing), ClientError> {
-    let records = find_if_any(server, &RecordQuery::default()).await?;
+    let records = find_if_any(server, &NameQuery::default()).await?;
     // Unlike the pages, a list is of one moment.
     let mut listing = server.list_all().await?;
     let Some(mut records) = records else {

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
+use hearth_admin::proof;
 use hearth_cli::{
     Address, Attempt, ClientError, Cluster, Config, ConfigError, ConnectOptions, NameServer,
     Protocol, Registry, TlsFiles, hmac_key, is_pickle, locate_member, locate_ns, locate_ns_at_port,
     variable,
 };
 use hearth_text::{Secrets, TextFile};
-use hearth_wire::{Family, admin};
+use hearth_wire::Family;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 
@@ -774,7 +775,7 @@ fn warn_of_key(server: &NameServer) {
 fn read_keys(path: &Path) -> Result<Vec<Vec<u8>>, String> {
     let read = TextFile::new(path, Secrets::FILE_LEN_MAX).read_bytes();
     let (bytes, _) = read.map_err(|error| error.to_string())?;
-    Secrets::parse(&bytes, admin::KEY_COUNT_MAX)
+    Secrets::parse(&bytes, proof::KEY_COUNT_MAX)
         .map(Secrets::into_all)
         .map_err(|error| format!("{} {error}", path.display()))
 }

@@ -97,26 +97,6 @@ fn status_shows_every_member() {
 }
 
 #[test]
-fn status_at_a_terminal_has_the_address_after_the_id() {
-    const AT_A_TERMINAL: &str = "import pty, sys; pty.spawn(sys.argv[1:])";
-    let python = Python::find();
-    let double = Double::start(&python, "pyro5", "healthy");
-    let program = nsctl().display().to_string();
-    let endpoint = double.endpoint();
-    let status_at_a_terminal = |format| {
-        let command = ["-c", AT_A_TERMINAL, &program, "--endpoints", &endpoint];
-        let arguments = ["-o", format, "cluster", "status"];
-        let shown = python.run(&[&command[..], &arguments].concat());
-        shown.stdout.replace('\r', "")
-    };
-    insta::assert_snapshot!("status_at_a_terminal", status_at_a_terminal("text"));
-    for format in ["csv", "json"] {
-        let piped = double.done(&["-o", format, "cluster", "status"]);
-        assert_eq!(status_at_a_terminal(format), piped.replace('\r', ""));
-    }
-}
-
-#[test]
 fn members_and_health_are_printed() {
     for double in Double::each() {
         insta::assert_snapshot!("members", double.done(&["cluster", "members"]));
@@ -126,7 +106,7 @@ fn members_and_health_are_printed() {
         );
         assert_eq!(
             double.done(&["cluster", "health"]),
-            "healthy, leader node 2\n"
+            "healthy, leader node 2\nvoters ready: 3 of 3; 1 may fail\n"
         );
     }
     let python = Python::find();
@@ -135,7 +115,7 @@ fn members_and_health_are_printed() {
     assert_eq!(told.code, Some(5));
     assert_eq!(
         told.stdout,
-        "not healthy: no leader for 4 s\nalarm: disk nearly full\n"
+        "not healthy: no leader for 4 s\nvoters ready: 1 of 3; that is not a majority\nalarm: disk nearly full\n"
     );
     let healthy = Double::start(&python, "pyro5", "healthy");
     let both = format!("{},{}", ailing.endpoint(), healthy.endpoint());
@@ -201,9 +181,13 @@ fn removing_a_node_asks_first() {
     for double in Double::each() {
         let remove = ["cluster", "remove", "3"];
         let refused = double.nsctl(&remove, "n\n");
-        assert_eq!((refused.code, refused.stdout.as_str()), (Some(0), question));
+        assert_eq!((refused.code, refused.stdout.as_str()), (Some(4), question));
+        assert!(
+            refused.stderr.contains("node 3 was not removed"),
+            "{refused:?}"
+        );
         let ended = double.nsctl(&remove, "");
-        assert_eq!(ended.code, Some(1));
+        assert_eq!(ended.code, Some(4));
         assert!(ended.stderr.contains("--yes skips"), "{ended:?}");
         let done = double.nsctl(&remove, "y\n");
         assert_eq!(done.stdout, format!("{question}Removed node 3\n"));
@@ -211,11 +195,6 @@ fn removing_a_node_asks_first() {
         assert_eq!(removed, json!({"removed": 3}));
         let refused = double.nsctl(&["--yes", "cluster", "remove", "2"], "");
         assert_eq!(refused.code, Some(4), "{refused:?}");
-        let forced = double.nsctl(&["--yes", "cluster", "remove", "3", "--force"], "");
-        assert_eq!(forced.stdout, "Removed node 3\n", "{forced:?}");
-        assert!(forced.stderr.contains("no longer overrides"), "{forced:?}");
-        let forced = double.nsctl(&["--yes", "cluster", "remove", "2", "--force"], "");
-        assert_eq!(forced.code, Some(4), "{forced:?}");
     }
 }
 

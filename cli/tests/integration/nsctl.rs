@@ -187,7 +187,7 @@ fn columns_hide_control_characters_and_text_does_not() {
         let table = setup.done(&["-o", "table", "list", "a"]);
         assert_eq!(
             table,
-            "NAME         URI         METADATA\na\\x1b[31m\\n  PYRO:o@h:1\n"
+            "NAME           URI         METADATA\na\\u{1b}[31m\\n  PYRO:o@h:1\n"
         );
         let text = setup.done(&["list", "a"]);
         assert!(text.contains("a\u{1b}[31m\n --> PYRO:o@h:1\n"), "{text:?}");

@@ -300,7 +300,7 @@ fn scripts_get_text_or_json() {
     for part in [
         "healthy",
         "as seen by node 1",
-        " ok\n",
+        " ready\n",
         "1 of 2",
         "lab.lamp",
     ] {
@@ -376,18 +376,6 @@ fn the_names_of_a_pyro_name_server_are_searched_too() {
 
 #[test]
 #[ignore = "slow"]
-fn the_names_of_an_earlier_version_are_searched_too() {
-    let (python, node) = (Python::find(), Node::start(&[]));
-    let earlier = RealServer::start_script(&python, "without_search.py", &[&node.port]);
-    let place = ["-n", "127.0.0.1", "-p", &earlier.port()];
-    check_searches(|arguments| match arguments.contains(&"top") {
-        true => run(&nsctl(), &[&place, arguments].concat(), &[], ""),
-        false => node.nsctl(arguments),
-    });
-}
-
-#[test]
-#[ignore = "slow"]
 fn a_search_is_followed_to_the_last_of_many_names() {
     let node = Node::start(&[]);
     let line = |number| format!("{{\"name\":\"n{number:05}\",\"uri\":\"PYRO:o@h{number}:1\"}}\n");
@@ -419,7 +407,7 @@ fn a_shown_command_has_the_credentials_that_were_typed() {
     terminal.wait_for(&["1 of 1"]);
     terminal.press("\r");
     let options = format!("nsctl -p {} --cluster-key-file", node.port);
-    terminal.wait_for(&[&options, key, r"'it'\''s'", "Proxy(\"PYRONAME:it's@"]);
+    terminal.wait_for(&[&options, key, "\"it's\"", "Proxy(\"PYRONAME:it's@"]);
 }
 
 #[test]

@@ -668,7 +668,7 @@ fn an_import_reads_lines_as_windows_and_python_save_them() {
     for bytes in [
         text.into(),
         utf16(text, u16::to_le_bytes),
-        utf16(&text[3..], u16::to_be_bytes),
+        utf16(text, u16::to_be_bytes),
     ] {
         fs::write(bench.file("names"), bytes).expect("a file");
         for script in ["ns -o json import names", "ns -o json import - < names"] {

@@ -158,11 +158,6 @@ fn call_in(frame: &Frame) -> String {
 async fn an_older_hearth_is_named_as_the_cause() {
     let address = serve("127.0.0.1", |frame| match call_in(frame) {
         call if call.is_empty() => healthy(frame, &Value::None),
-        call if call.contains("'health'") => {
-            let text = "unknown key in the query: expected search";
-            Reaction::Send(raise(frame, Exception::value_error(text)))
-        }
-        call if call.starts_with("find") => healthy(frame, &empty_page()),
         _ => Reaction::Send(raise(
             frame,
             Exception::builtin("AttributeError", "no such method"),
@@ -172,7 +167,7 @@ async fn an_older_hearth_is_named_as_the_cause() {
     for arguments in NEW_COMMANDS {
         let failed = at(&address, arguments, "");
         assert_fails(&failed, 1, "is an older version of Hearth, without ");
-        assert_fails(&failed, 1, "hint: upgrade hearthd");
+        assert_fails(&failed, 1, "upgrade hearthd to 0.8.0 first");
     }
 }
 
@@ -188,12 +183,12 @@ fn a_watch_prints_each_change_on_one_harmless_line() {
     node.done(&["register", odd, URI, "--meta", "a", "--meta", "b"]);
     assert_eq!(
         change(&watch.line()),
-        r"register lab.\x1b[2J\n\x9b PYRO:o@h:1 a,b"
+        r"register lab.\u{1b}[2J\n\u{9b} PYRO:o@h:1 a,b"
     );
     node.done(&["setmeta", odd]);
     assert_eq!(
         change(&watch.line()),
-        r"metadata lab.\x1b[2J\n\x9b PYRO:o@h:1"
+        r"metadata lab.\u{1b}[2J\n\u{9b} PYRO:o@h:1"
     );
     node.done(&["remove", odd]);
     assert!(change(&watch.line()).starts_with("remove lab."));
@@ -218,7 +213,7 @@ fn a_watch_prints_each_change_on_one_harmless_line() {
     assert_eq!(history, json!(newest_first));
     let last = node.done(&["history", odd, "--count", "1"]);
     assert!(
-        last.lines().count() == 2 && last.contains(" remove "),
+        last.lines().count() == 3 && last.contains(" remove ") && last.contains("nsctl undo"),
         "{last}"
     );
     assert_eq!(node.json(&["history", "never"]), json!([]));
@@ -265,27 +260,22 @@ fn a_watch_reports_a_reset_and_says_where_it_gave_up() {
     assert_eq!(change(&patient.line()), "register b PYRO:o@h:1");
 }
 
-/// The stream of the first connection never delivers, as behind a firewall that has forgotten it.
+/// The stream of the first connection stalls after one item, as behind a firewall that has forgotten it.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_stream_that_stalls_is_opened_again_behind_the_changes_of_other_names() {
-    let event = |revision: &str, name: &str| {
+    let item = |revision: &str, event: &str, name: &str| {
         dict([
             ("revision", revision.into()),
-            ("event", "register".into()),
+            ("event", event.into()),
             ("name", name.into()),
             ("uri", URI.into()),
             ("metadata", Value::List(vec![])),
         ])
     };
     let opened = Arc::new(AtomicUsize::new(0));
-    let (count, checks) = (opened.clone(), AtomicUsize::new(0));
+    let (count, reads) = (opened.clone(), AtomicUsize::new(0));
     let address = serve("127.0.0.1", move |frame| match call_in(frame) {
-        // As a release that has no `progress`.
-        call if call.starts_with("watch") && call.contains(", 2.0") => Reaction::Send(raise(
-            frame,
-            Exception::type_error("an unexpected argument"),
-        )),
         call if call.starts_with("watch") => {
             count.fetch_add(1, Ordering::SeqCst);
             let mut stream = raise(frame, Exception::value_error("an iterator"));
@@ -298,23 +288,13 @@ async fn a_stream_that_stalls_is_opened_again_behind_the_changes_of_other_names(
             stream.annotations.insert(*b"STRM", id.into());
             Reaction::Send(stream)
         }
-        call if call.contains("'dead'") => Reaction::Silence,
-        call if call.contains("'alive'") => healthy(frame, &event("3.0", "lab.a")),
-        call if call.starts_with("events") => {
-            let (revision, events) = match checks.fetch_add(1, Ordering::SeqCst) {
-                0 | 1 => ("1.0", vec![]),
-                _ => ("3.0", vec![event("2.0", "other"), event("3.0", "lab.a")]),
-            };
-            let page = dict([
-                ("revision", revision.into()),
-                ("reset", Value::Bool(false)),
-                ("events", Value::List(events)),
-            ]);
-            healthy(frame, &page)
-        }
+        call if call.contains("'dead'") => match reads.fetch_add(1, Ordering::SeqCst) {
+            0 => healthy(frame, &item("2.0", "progress", "")),
+            _ => Reaction::Silence,
+        },
+        call if call.contains("'alive'") => healthy(frame, &item("3.0", "register", "lab.a")),
         _ => healthy(frame, &empty_page()),
     });
-    // The stream is quiet for longer than the timeout.
     let arguments = ["watch", "lab.", "--count", "1", "--timeout", "7"];
     let watch = Running::start(&address.await.to_string(), &arguments);
     assert_eq!(watch.finish().stdout, "3.0 register lab.a PYRO:o@h:1\n");

@@ -20,7 +20,7 @@ def member(number, **items):
     return dict({
         "id": number, "peer_addr": "10.0.0.%d:9092" % number, "ns_addr": "10.0.0.%d:9090" % number,
         "role": "follower", "voter": True, "last_applied": 120, "last_log_index": 121, "lag": 0,
-        "state_hash": "5e" * 16, "name_count": 17, "snapshot_index": None, "purged_index": 100, "version": "0.1.0",
+        "state_hash": "5e" * 16, "name_count": 17, "snapshot_index": None, "purged_index": 100, "version": "0.8.0",
         "disk_free": 1 << 40, "ready": True, "alarms": [], "reachable": True, "error": None,
         "promotes_itself": False}, **items)
 
@@ -45,10 +45,14 @@ class Cluster:
                 for n in (1, 2, 4)]
 
     def health(self):
-        if state == "healthy":
-            return {"healthy": True, "ready": True, "leader": 2, "alarms": [], "reason": ""}
-        return {"healthy": False, "ready": False, "leader": None, "alarms": ["disk nearly full"],
-                "reason": "no leader for 4 s"}
+        health = {"healthy": True, "ready": True, "leader": 2, "alarms": [], "reason": "", "voters": 3, "voters_ready": 3,
+                  "may_fail": 1, "may_stop": [1, 2, 3], "unreached": [], "address_taken": False, "findings": []}
+        if state == "ailing":
+            findings = [{"kind": "not_serving", "node": 1, "severity": "error", "text": "no leader for 4 s"},
+                        {"kind": "alarm", "node": 1, "severity": "error", "text": "disk nearly full"}]
+            health.update(healthy=False, ready=False, leader=None, alarms=["disk nearly full"], findings=findings,
+                          reason="no leader for 4 s; disk nearly full", voters_ready=1, may_fail=0, may_stop=[])
+        return health
 
     def add(self, node_id=None):
         if node_id == 2:
@@ -66,9 +70,9 @@ class Cluster:
             raise NamingError("denied: the cluster is changed from a node's own machine")
 
     # The original's proxies have one connection, and what a connection has proved is kept on it.
-    def challenge(self):
+    def challenge(self, with_cluster_id):
         context.client.nonce = os.urandom(32).hex()
-        return context.client.nonce
+        return [context.client.nonce, "ab" * 16]
 
     def authorize(self, proof):
         message = b"\0".join([b"hearth admin v1", b"ab" * 16, context.client.__dict__.pop("nonce").encode()])

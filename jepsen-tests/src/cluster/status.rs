@@ -142,7 +142,7 @@ impl Cluster {
         until("a healthy cluster", timeout, || async {
             let status = self.try_status(number).await?;
             let mut members = status.members.iter();
-            let all_serve = members.all(|m| m.reachable && m.ready == Some(true));
+            let all_serve = members.all(|m| m.reachable && m.ready);
             if status.leader.is_some() && all_serve {
                 Ok(status)
             } else {

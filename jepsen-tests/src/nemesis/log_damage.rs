@@ -202,7 +202,7 @@ async fn replace(cluster: &mut Cluster, place: u64) -> Result<Outcome> {
     node.start()?;
     node.wait_until_it_serves(RECOVERY_TIMEOUT).await?;
     let member = cluster.wait_for_member(place, |member| {
-        member.is_some_and(|member| member.voter && member.ready == Some(true))
+        member.is_some_and(|member| member.voter && member.ready)
     });
     Ok(Outcome::Installed(format!(
         "node {} joined at the place of node {}",

@@ -148,7 +148,7 @@ impl CutLearner {
             return healed;
         };
         let caught_up = cluster.wait_for_member(learner, |member| {
-            member.is_some_and(|member| member.reachable && member.ready == Some(true))
+            member.is_some_and(|member| member.reachable && member.ready)
         });
         if let Err(error) = caught_up.await {
             return Ok(Outcome::Broken(format!(
@@ -173,7 +173,7 @@ impl Guest {
         self.place = Some(place);
         cluster.join(place, None, is_learner).await?;
         let member = cluster.wait_for_member(place, |member| {
-            member.is_some_and(|member| member.voter != is_learner && member.ready == Some(true))
+            member.is_some_and(|member| member.voter != is_learner && member.ready)
         });
         Ok(format!(
             "node {} at place {place} is a {}",

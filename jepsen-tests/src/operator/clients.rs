@@ -192,7 +192,7 @@ impl Clients {
             at,
             healthy: health.healthy,
             has_alarm: !health.alarms.is_empty(),
-            reason: health.reason.unwrap_or_default(),
+            reason: health.reason,
         });
         if self.needs_barrier {
             barrier(server.connection().await?).await?;

@@ -67,38 +67,22 @@ fn text(text: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(text.as_bytes());
 }
 
-/// Returns the body of a handshake with random parts; the cluster name is sometimes right.
+/// Returns the body of a hello with random parts. Most have a current protocol version, so that the handshake goes on.
 pub(super) fn greeting(random: &mut SmallRng) -> Vec<u8> {
     let mut body = Vec::new();
-    for version in [(1, 2), (1, 1), (2, 3), (0, u32::MAX)]
-        .choose(random)
-        .into_iter()
-    {
-        number(version.0, &mut body);
-        number(version.1.into(), &mut body);
-    }
-    text("0.1.0", &mut body);
-    let name = match random.random_range(0..4) {
-        0 => "hearth".to_owned(),
-        1 => format!(
+    let versions = [(8, 8), (8, 8), (3, 8), (0, u32::MAX), (1, 2)];
+    let (min, max) = versions[random.random_range(0..versions.len())];
+    number(min, &mut body);
+    number(max.into(), &mut body);
+    let program = match random.random_range(0..4) {
+        0 => format!(
             "c{}\n2026-11-30T20:00:00Z ERROR forged",
             random.random::<u64>()
         ),
-        2 => "\u{1b}[2J".repeat(500),
-        _ => format!("cluster-{}", random.random::<u64>()),
+        1 => "\u{1b}[2J".repeat(500),
+        _ => String::new(),
     };
-    text(&name, &mut body);
-    let mut maybe = |value: u128, body: &mut Vec<u8>| match random.random() {
-        true => {
-            body.push(1);
-            number(value, body);
-        }
-        false => body.push(0),
-    };
-    maybe(0x1234_5678_9abc_def0_1234_5678_9abc_def0, &mut body);
-    maybe(2, &mut body);
-    number(random.random(), &mut body);
-    body.push(0);
+    text(&program, &mut body);
     body.extend((0..32).map(|_| random.random::<u8>()));
     body
 }

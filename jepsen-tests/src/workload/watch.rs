@@ -197,7 +197,9 @@ async fn take(
     items: &mut Vec<Change>,
 ) -> std::result::Result<(), ClientError> {
     let registry = Registry::on(client.connection().await?);
-    let mut watch = registry.watch(&format!("{NAME}."), Some(since)).await?;
+    let mut watch = registry
+        .watch(&format!("{NAME}."), Some(since), None)
+        .await?;
     while items.len() < count && items.last().is_none_or(|item| item.name != END) {
         match tokio::time::timeout(SILENCE_MAX, watch.next()).await {
             Ok(item) => items.push(item?),

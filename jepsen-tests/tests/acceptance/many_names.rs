@@ -119,9 +119,9 @@ async fn member_joins(cluster: &mut Cluster, recorder: &Recorder, count: u64) {
     until("the new member votes", timeout, || async {
         let status = cluster.status_at(1).await;
         let status = status.map_err(|error| error.to_string())?;
-        let votes = cluster.member_at(&status, 4).is_some_and(|new| {
-            new.voter && new.ready == Some(true) && new.name_count >= Some(count)
-        });
+        let votes = cluster
+            .member_at(&status, 4)
+            .is_some_and(|new| new.voter && new.ready && new.name_count >= Some(count));
         votes.then_some(()).ok_or_else(|| summary(&status))
     })
     .await

@@ -53,7 +53,7 @@ async fn nsctl(cluster: &Cluster, node: u64, args: &[&str]) -> Ran {
 }
 
 fn votes(member: Option<&MemberStatus>) -> bool {
-    member.is_some_and(|member| member.voter && member.ready == Some(true))
+    member.is_some_and(|member| member.voter && member.ready)
 }
 
 fn learns(member: Option<&MemberStatus>) -> bool {

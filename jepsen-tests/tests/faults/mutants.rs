@@ -212,7 +212,7 @@ async fn read_after_a_snapshot(size: u64, mut settings: Settings) -> Verdict {
         let entry = long(LOG_SIZE_MAX.into(), &name);
         insist(&mut client, register(&name, entry)).await;
         let now = until("all reports", PATIENCE, &members).await.unwrap();
-        let mut purged = now.iter().map(|it| it.more["purged_index"].as_u64());
+        let mut purged = now.iter().map(|it| it.purged_index);
         if purged.all(|index| index >= missed) {
             break;
         }

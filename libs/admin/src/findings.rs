@@ -5,9 +5,11 @@ use serde::{Deserialize, Serialize};
 /// One thing that is wrong with a cluster, or not known yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
+    /// Its subject.
     pub kind: Kind,
     /// The member that it is about, if that is a single one.
     pub node: Option<u64>,
+    /// Its weight.
     pub severity: Severity,
     /// The sentences for operators.
     pub text: String,
@@ -27,14 +29,19 @@ pub enum Kind {
     NotReady,
     /// An alarm in a member's own report.
     Alarm,
+    /// A member's disk is nearly full, or does not answer.
     Disk,
+    /// Two members cannot connect to each other.
     Connection,
+    /// A member's port for clients cannot be reached.
     ClientPort,
+    /// The floating address leads to no node, or the members differ in it.
     FloatingAddress,
     /// A machine that is no member answers at the floating address.
     AddressTaken,
     /// The members differ in their access rules, TLS or keys.
     Settings,
+    /// A kind of a later release.
     #[serde(other)]
     Other,
 }
@@ -47,15 +54,18 @@ pub enum Severity {
     Error,
     /// A probe has no result yet.
     Pending,
+    /// The cluster is healthy, but needs attention.
     #[serde(other)]
     Warning,
 }
 
 impl Finding {
+    /// Returns true if it makes the cluster unhealthy.
     pub fn is_error(&self) -> bool {
         self.severity == Severity::Error
     }
 
+    /// Returns true if it waits for the result of a probe.
     pub fn is_pending(&self) -> bool {
         self.severity == Severity::Pending
     }

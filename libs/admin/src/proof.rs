@@ -44,27 +44,6 @@ pub fn fingerprint(key: &[u8], cluster_id: &str) -> String {
         .collect()
 }
 
-/// Returns the keys in the content of a key file: one key a line, without surrounding white space, the
-/// preferred key first. Empty lines, lines that begin with `#` and a byte order mark are skipped. A file that is not
-/// UTF-8 text is one key.
-#[deprecated(
-    note = "use `hearth_text::Secrets`, which reads a key file as `hearthd` does, also one in UTF-16"
-)]
-pub fn keys_of_file(content: &[u8]) -> Vec<&[u8]> {
-    let is_text = str::from_utf8(content).is_ok_and(|text| {
-        text.chars()
-            .all(|char| !char.is_control() || char.is_whitespace())
-    });
-    if !is_text {
-        return vec![content.trim_ascii()];
-    }
-    content
-        .split(|&byte| byte == b'\n')
-        .map(|line| line.trim_prefix(b"\xef\xbb\xbf").trim_ascii())
-        .filter(|key| !key.is_empty() && !key.starts_with(b"#"))
-        .collect()
-}
-
 fn mac(key: &[u8], cluster_id: &str, nonce: &str) -> Hmac<Sha256> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("hmac takes keys of any length");
     for (index, part) in [PURPOSE, cluster_id.as_bytes(), nonce.as_bytes()]
@@ -135,16 +114,5 @@ mod tests {
         ] {
             assert!(!proves(b"secret", CLUSTER, "nonce", bad), "{bad}");
         }
-    }
-
-    #[test]
-    #[allow(deprecated)]
-    fn a_key_file_holds_one_key_a_line() {
-        assert_eq!(keys_of_file(b"\xef\xbb\xbf# a\none\n #b"), [b"one"]);
-        assert_eq!(keys_of_file(b" one \r\n\n\ttwo\n"), [b"one", b"two"]);
-        assert_eq!(keys_of_file(b"one"), [b"one"]);
-        assert!(keys_of_file(b" \n \n").is_empty());
-        assert_eq!(keys_of_file(b"\xff\n\x01\n"), [b"\xff\n\x01"]);
-        assert_eq!(keys_of_file(b"a\x00b\nc"), [b"a\x00b\nc"]);
     }
 }

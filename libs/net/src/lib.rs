@@ -11,6 +11,7 @@ mod datagram;
 mod floating;
 mod listen;
 mod own;
+mod readiness;
 mod resolver;
 
 pub use address::{host_of, is_loopback_host, is_wildcard, split};
@@ -19,4 +20,5 @@ pub use datagram::DatagramBuffer;
 pub use floating::{floating_address, interface_name};
 pub use listen::Listeners;
 pub use own::{is_absent, is_own, source_towards};
+pub use readiness::ask_readiness;
 pub use resolver::{Policy, Resolved, Resolver, resolve_blocking};

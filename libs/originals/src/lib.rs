@@ -56,7 +56,6 @@ impl ProgramName {
 
     /// Makes this the name by which `pgrep` and `killall` find the process, if the system has `/proc`. Otherwise that is
     /// the name of the file, which differs when a script of `hearth-ns link` runs it.
-    #[doc(hidden)]
     pub fn name_process(&self) {
         let _ = std::fs::write("/proc/self/comm", &self.text);
     }

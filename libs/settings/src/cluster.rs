@@ -385,13 +385,15 @@ fn split_peer_addr(text: &str) -> Result<(&str, u16), &'static str> {
     Ok((host, port))
 }
 
+/// Parses a number of milliseconds, or a duration with a unit.
 fn millis(text: &str) -> Result<Duration, String> {
-    let number = text.trim();
-    let number = number.trim_suffix("ms").trim_end();
-    number
-        .parse()
-        .map(Duration::from_millis)
-        .map_err(|_| format!("invalid duration '{text}': expected milliseconds"))
+    let duration = match text.trim().ends_with(|it: char| it.is_ascii_alphabetic()) {
+        true => hearth_text::parse_duration(text),
+        false => text.trim().parse().ok().map(Duration::from_millis),
+    };
+    duration.ok_or_else(|| {
+        format!("invalid duration '{text}': expected milliseconds, as in 100, or a unit, as in 2s")
+    })
 }
 
 /// Parses `MIN-MAX`, in milliseconds, or `auto`, which is `None`.

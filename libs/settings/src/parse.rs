@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use hearth_net::platform::{NO_UNIX_SOCKETS, UNIX_PATH_LEN_MAX};
+use hearth_text::{parse_duration, parse_size};
 use hearth_tls::Mode as TlsMode;
 use hearth_wire::serializer::pickle::{PROTOCOL_MAX, PROTOCOL_MIN};
 use tracing_subscriber::EnvFilter;
@@ -96,7 +97,7 @@ pub fn number<const MIN: u64, const MAX: u64>(text: &str) -> Result<u64, String>
     }
 }
 
-/// Parses a number of things or bytes, 1 and up.
+/// Parses a number of things, 1 and up.
 pub(super) fn count(text: &str) -> Result<usize, String> {
     number::<1, { u64::MAX }>(text).map(saturated)
 }
@@ -106,9 +107,17 @@ pub(super) fn rate(text: &str) -> Result<NonZeroU32, String> {
         .map_err(|_| format!("invalid number '{text}': expected a whole number, 1 or more"))
 }
 
-/// Parses a number of bytes, 0 and up.
-pub(super) fn size(text: &str) -> Result<usize, String> {
-    number::<0, { u64::MAX }>(text).map(saturated)
+/// Parses a number of bytes or a size with a unit, `MIN` bytes and up.
+pub(super) fn size<const MIN: u64>(text: &str) -> Result<u64, String> {
+    let size = parse_size(text).filter(|size| *size >= MIN);
+    size.ok_or_else(|| {
+        format!("invalid size '{text}': expected {MIN} or more bytes, as in 65536 or 1MiB")
+    })
+}
+
+/// As [`size`], for something that is held in memory.
+pub(super) fn memory_size<const MIN: u64>(text: &str) -> Result<usize, String> {
+    size::<MIN>(text).map(saturated)
 }
 
 fn saturated(number: u64) -> usize {
@@ -177,16 +186,13 @@ pub fn storage(text: &str) -> Result<Storage, String> {
     }
 }
 
-/// Parses a number of seconds. Zero means "no limit" where Pyro reads one.
+/// Parses a number of seconds, or a duration with a unit. Zero means "no limit" where Pyro reads one.
 pub(super) fn seconds(text: &str) -> Result<Duration, String> {
-    text.trim()
-        .parse()
-        .ok()
-        .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
+    parse_duration(text)
         .filter(|duration| *duration <= DURATION_MAX)
         .ok_or_else(|| {
             format!(
-                "invalid duration '{text}': expected 0 to {} seconds",
+                "invalid duration '{text}': expected 0 to {} seconds, as in 30, 90s or 10m",
                 DURATION_MAX.as_secs()
             )
         })
@@ -247,10 +253,10 @@ pub(super) fn health_timeout(text: &str) -> Result<Option<Duration>, String> {
     }
 }
 
-/// Parses the time between two scheduled snapshots: a number with a unit, such as `6h`.
+/// Parses the time between two scheduled snapshots.
 pub(super) fn snapshot_interval(text: &str) -> Result<Duration, String> {
-    match humantime::parse_duration(text.trim()) {
-        Ok(interval) if (SNAPSHOT_INTERVAL_MIN..=DURATION_MAX).contains(&interval) => Ok(interval),
+    match seconds(text) {
+        Ok(interval) if interval >= SNAPSHOT_INTERVAL_MIN => Ok(interval),
         _ => Err(format!(
             "invalid duration '{text}': expected {} seconds to {} days, as in 90m, 6h or 1d",
             SNAPSHOT_INTERVAL_MIN.as_secs(),

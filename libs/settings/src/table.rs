@@ -89,7 +89,7 @@ table! {
         .default("false");
     AUTOCLEAN: Duration = Setting::new("autoclean", &["HEARTH_AUTOCLEAN", "PYRO_NS_AUTOCLEAN"], autoclean_period,
         "Seconds between checks for names whose objects are unreachable; 0 turns autoclean off")
-        .default("0");
+        .option(Text("SECONDS")).default("0");
     AUTOCLEAN_GUARD: bool = Setting::new("autoclean-guard", &["HEARTH_AUTOCLEAN_GUARD"], truth,
         "Make autoclean and health checks wait while most objects are unreachable, because the fault may be this \
          node's")
@@ -128,7 +128,7 @@ table! {
     LIMIT_CALLS: NonZeroU32 = Setting::new("limit-calls", &["HEARTH_LIMIT_CALLS"], rate,
         "Maximum number of calls per second from one address")
         .option(Text("COUNT")).otherwise("no limit");
-    MAX_REGISTRATION_SIZE: usize = Setting::new("max-registration-size", &["HEARTH_MAX_REGISTRATION_SIZE"], count,
+    MAX_REGISTRATION_SIZE: usize = Setting::new("max-registration-size", &["HEARTH_MAX_REGISTRATION_SIZE"], memory_size::<1>,
         "Maximum size of the name, URI and metadata of a registration together")
         .option(Text("BYTES")).default("1048576");
     MAX_LEASES: usize = Setting::new("max-leases", &["HEARTH_MAX_LEASES"], count,
@@ -138,7 +138,7 @@ table! {
         "Maximum number of leases of one client")
         .option(Text("COUNT")).default("20000");
     MAX_MESSAGE_SIZE: usize = Setting::new(
-        "max-message-size", &["HEARTH_MAX_MESSAGE_SIZE", "PYRO_MAX_MESSAGE_SIZE"], size,
+        "max-message-size", &["HEARTH_MAX_MESSAGE_SIZE", "PYRO_MAX_MESSAGE_SIZE"], memory_size::<0>,
         "Maximum size of a client's message in bytes; 0 means the default")
         .default("8388608");
     COMMTIMEOUT: Duration = Setting::new("commtimeout", &["HEARTH_COMMTIMEOUT", "PYRO_COMMTIMEOUT"], seconds,
@@ -197,7 +197,7 @@ table! {
     AUDIT_LOG: PathBuf = Setting::new("audit-log", &["HEARTH_AUDIT_LOG"], path,
         "Append a JSON line to this file for each change requested from this node: who, what, and the result")
         .option(FILE).reloads(Reload::Reopen);
-    AUDIT_LOG_SIZE: u64 = Setting::new("audit-log-size", &["HEARTH_AUDIT_LOG_SIZE"], number::<4096, {u64::MAX}>,
+    AUDIT_LOG_SIZE: u64 = Setting::new("audit-log-size", &["HEARTH_AUDIT_LOG_SIZE"], size::<4096>,
         "Size in bytes at which the audit log is rotated")
         .default("67108864");
     AUDIT_LOG_KEEP: usize = Setting::new("audit-log-keep", &["HEARTH_AUDIT_LOG_KEEP"], count,
@@ -331,7 +331,7 @@ table! {
 "Diagnostics" {
     SYNC_RECORD: PathBuf = Setting::new("sync-record", &["HEARTH_SYNC_RECORD"], path_or_none,
         "File that records what is durable after each sync of the disk");
-    LOG_SIZE_MAX: u64 = Setting::new("log-size-max", &["HEARTH_LOG_SIZE_MAX"], number::<LOG_LEN_MAX_MIN, {u64::MAX}>,
+    LOG_SIZE_MAX: u64 = Setting::new("log-size-max", &["HEARTH_LOG_SIZE_MAX"], size::<LOG_LEN_MAX_MIN>,
         "Size in bytes beyond which the replicated log is cut to half");
 }
 }

@@ -82,7 +82,6 @@ pub enum HealthCheck {
 
 impl HealthCheck {
     /// Returns the value of `--health-check`.
-    #[doc(hidden)]
     pub const fn word(check: Option<Self>) -> &'static str {
         match check {
             None => "off",
@@ -127,7 +126,6 @@ pub enum ReadMode {
 
 impl ReadMode {
     /// Returns the value of `--reads`.
-    #[doc(hidden)]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Linearizable => "linearizable",
@@ -177,20 +175,4 @@ impl SerializerSet {
     const fn bit(serializer: Serializer) -> u8 {
         1 << serializer as u8
     }
-}
-
-impl IpPreference {
-    /// The first address that the system's resolver returns is among those of [`Self::Any`].
-    #[deprecated(note = "use `IpPreference::Any`")]
-    #[allow(non_upper_case_globals, reason = "it was a variant")]
-    pub const System: Self = Self::Any;
-}
-
-impl SerializerSet {
-    /// What Pyro4 accepts by default.
-    #[deprecated(note = "use `ClientConfig::default().pyro4_serializers`")]
-    pub const PYRO4_DEFAULT: Self = Self::EMPTY
-        .with(Serializer::Serpent)
-        .with(Serializer::Json)
-        .with(Serializer::Marshal);
 }

@@ -8,7 +8,8 @@
 //! - [`TextFile`] reads a file within a bound, and its errors name the file and the option.
 //! - [`Lines`] reads an input of any length, line by line, and [`Utf8Stream`] one whose lines have any length.
 //! - [`Secrets`] are the keys or tokens of a file, which may also be binary.
-//! - [`counted`] and [`hex`] write numbers.
+//! - [`parse_duration`] and [`parse_size`] read numbers with units, and [`counted`] and [`hex`] write numbers.
+//! - [`excerpt`] cuts a text that may be long.
 //! - [`escaped`], [`toml_string`] and [`python_repr`] quote a text, and [`is_printable`] and its neighbours classify characters.
 //!
 //! ```
@@ -27,15 +28,15 @@ mod quote;
 mod secrets;
 mod stream;
 mod unicode;
+mod units;
 
 pub use encoding::{DecodeError, decode};
 pub use file::{FileError, FileProblem, TextFile};
 pub use invisible::is_invisible;
 pub use lines::{Line, Lines, content_lines};
 pub use numbers::{counted, hex};
-pub use quote::{escaped, python_repr, toml_string, write_python_repr};
-// A release had these items here.
-pub use hearth_search::{Search, SearchError, split_uri};
+pub use quote::{escape_if, escaped, excerpt, python_repr, toml_string, write_python_repr};
 pub use secrets::{Secrets, SecretsError};
 pub use stream::Utf8Stream;
 pub use unicode::{is_alphabetic, is_alphanumeric, is_numeric, is_printable};
+pub use units::{parse_duration, parse_size};

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io::{self, BufRead, Read};
 
-use crate::encoding::Encoding;
+use crate::encoding::text_of;
 use crate::{DecodeError, Utf8Stream};
 
 /// Returns the lines that are neither blank nor a comment, each with its number and without the white space around it.
@@ -40,7 +40,7 @@ impl<R: BufRead> Lines<R> {
     /// Reads the first bytes, which show the encoding. A line may have `len_max` bytes in UTF-8, with its end.
     ///
     /// # Errors
-    /// The error of reading, or one of the kind `InvalidData` that names an encoding which is not read.
+    /// The error of reading.
     pub fn new(input: R, len_max: usize) -> io::Result<Self> {
         Ok(Self {
             input: Utf8Stream::new(input)?,
@@ -68,16 +68,9 @@ impl<R: BufRead> Lines<R> {
     }
 
     fn decode(&mut self, number: u64) -> Result<String, DecodeError> {
-        match Encoding::Utf8.decode(&self.bytes, number) {
-            Ok(text) => {
-                self.rest.extend(text.lines().map(str::to_owned));
-                Ok(self.rest.pop_front().unwrap_or_default())
-            }
-            Err(DecodeError::NotUtf8 { line, .. }) if self.input.encoding != Encoding::Utf8 => {
-                Err(DecodeError::NotUtf16 { line })
-            }
-            Err(error) => Err(error),
-        }
+        let text = text_of(&self.bytes, self.input.is_utf16(), number)?;
+        self.rest.extend(text.lines().map(str::to_owned));
+        Ok(self.rest.pop_front().unwrap_or_default())
     }
 }
 

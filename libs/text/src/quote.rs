@@ -1,5 +1,6 @@
 //! Texts with escapes for the characters that cannot be printed: as Python and TOML quote them, and for Hearth's own messages.
 
+use std::borrow::Cow;
 use std::io::Write as _;
 
 use crate::{is_invisible, is_printable};
@@ -7,15 +8,29 @@ use crate::{is_invisible, is_printable};
 /// Returns a text for one line of a message. Quotes, backslashes and characters that a person cannot see
 /// become Rust's escapes, such as `\n` and `\u{1b}`.
 pub fn escaped(text: &str) -> String {
+    escape_if(text, |it| matches!(it, '\'' | '"' | '\\') || !is_seen(it))
+}
+
+/// Returns a text with the escapes of [`escaped`] for the characters that `needs_escape` picks.
+pub fn escape_if(text: &str, mut needs_escape: impl FnMut(char) -> bool) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match character {
+            _ if !needs_escape(character) => escaped.push(character),
             '\0' => escaped.push_str("\\0"),
-            _ if !character.is_ascii() && is_seen(character) => escaped.push(character),
             _ => escaped.extend(character.escape_default()),
         }
     }
     escaped
+}
+
+/// Returns a text of up to `len_max` bytes as it is. Of a longer one, it returns the beginning and the length.
+pub fn excerpt(text: &str, len_max: usize) -> Cow<'_, str> {
+    if text.len() <= len_max {
+        return Cow::Borrowed(text);
+    }
+    let end = text.floor_char_boundary(len_max);
+    Cow::Owned(format!("{}… ({} bytes)", &text[..end], text.len()))
 }
 
 /// Returns a text as a string of TOML on one line. Unlike the crate `toml`, it escapes what a person cannot see.
@@ -103,6 +118,12 @@ sys.stdout.buffer.write(''.join(f'{ord(it)} {it!r}\\n' for it in known).encode()
         }
         // Unicode 13, which Python 3.9 has, assigns 283,440 code points.
         assert!(compared_count >= 283_440, "{compared_count}");
+    }
+
+    #[test]
+    fn an_excerpt_is_bounded_and_ends_between_characters() {
+        assert_eq!(excerpt("short", 5), "short");
+        assert_eq!(excerpt("xüüü", 4), "xü… (7 bytes)");
     }
 
     #[test]

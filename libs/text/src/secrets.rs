@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::stream::utf16_of;
 use crate::{DecodeError, content_lines, decode};
 
 /// The secrets of a file: one a line, the preferred one first. Comments and blank lines are none.
@@ -12,12 +13,10 @@ use crate::{DecodeError, content_lines, decode};
 pub struct Secrets {
     /// At least one secret.
     pub listed: Vec<Vec<u8>>,
-    /// What earlier releases, which did not decode the file, read in place of these: a key with the byte order mark before
-    /// it, or all of a file in UTF-16. Each contains one of [`Self::listed`], so it is as hard to guess, and never a comment
-    /// alone.
+    /// These as a client sends them that does not decode the file, as with `$(cat http-token)`: a key with the byte order
+    /// mark before it, or all of a file in UTF-16. Each contains one of [`Self::listed`], so it is as hard to guess, and never
+    /// a comment alone.
     pub undecoded: Vec<Vec<u8>>,
-    /// True if the first line that is not blank is a comment, which earlier releases preferred to the keys.
-    pub begins_with_comment: bool,
     /// False if the last secret has no line end after it, as in a file that is not yet written completely.
     pub is_terminated: bool,
     /// Why the file is one secret as a whole, if it looks as if it were meant to be text.
@@ -45,6 +44,11 @@ pub enum SecretsError {
         "has only comments: a line that begins with # is not a key; add a line such as the output of: openssl rand -hex 32"
     )]
     OnlyComments,
+    /// It could be text as well as random bytes, and the two would give different secrets.
+    #[error(
+        "is not UTF-8, and could be text as well as a binary key; save it as UTF-8 (UTF-16 needs a byte order mark, and keys in ASCII)"
+    )]
+    Ambiguous,
     /// It has too many lines.
     #[error("has {count} keys, one per line; at most {count_max} can be valid at once")]
     TooMany {
@@ -65,7 +69,7 @@ impl Secrets {
     /// There is none, or there are more than `count_max`.
     pub fn parse(bytes: &[u8], count_max: usize) -> Result<Self, SecretsError> {
         let secrets = match decode(bytes) {
-            Ok(text) if is_text(bytes, &text) => Self::of_text(bytes, &text)?,
+            Ok(text) if text.chars().all(is_printed) => Self::of_text(bytes, &text)?,
             decoded => Self::of_binary(bytes, decoded.err())?,
         };
         match secrets.listed.len() {
@@ -80,16 +84,20 @@ impl Secrets {
     }
 
     fn of_text(bytes: &[u8], text: &str) -> Result<Self, SecretsError> {
-        let begins_with_comment = text.trim_start().starts_with('#');
         let lines: Vec<_> = content_lines(text).collect();
         let Some(&(last_line, _)) = lines.last() else {
-            return Err(match begins_with_comment {
-                true => SecretsError::OnlyComments,
-                false => SecretsError::Empty,
+            return Err(match text.trim().is_empty() {
+                true => SecretsError::Empty,
+                false => SecretsError::OnlyComments,
             });
         };
+        let is_utf16 = utf16_of(bytes).is_some();
+        // Random bytes that happen to begin with the mark are mostly valid UTF-16.
+        if is_utf16 && !lines.iter().all(|(_, line)| line.is_ascii()) {
+            return Err(SecretsError::Ambiguous);
+        }
         let listed: Vec<Vec<u8>> = lines.iter().map(|&(_, line)| line.into()).collect();
-        let mut undecoded: Vec<Vec<u8>> = if is_utf8(bytes) && bytes.contains(&b'\n') {
+        let mut undecoded: Vec<Vec<u8>> = if !is_utf16 && bytes.contains(&b'\n') {
             let raw = (1..).zip(bytes.split(|&byte| byte == b'\n'));
             raw.filter(|(number, _)| lines.iter().any(|(listed, _)| listed == number))
                 .map(|(_, line)| line.trim_ascii().into())
@@ -101,50 +109,34 @@ impl Secrets {
         Ok(Self {
             listed,
             undecoded,
-            begins_with_comment,
             is_terminated: text.matches('\n').count() as u64 >= last_line,
             flaw: None,
         })
     }
 
     fn of_binary(bytes: &[u8], error: Option<DecodeError>) -> Result<Self, SecretsError> {
-        // What is left of text in any encoding: without zeros and the byte order mark.
-        let rest = bytes.iter().copied().filter(|&byte| byte != 0);
-        let rest: Vec<u8> = rest
-            .skip_while(|byte| [0xef, 0xbb, 0xbf, 0xfe, 0xff].contains(byte))
-            .collect();
-        let is_plain = |byte: &&u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
-        // Two in five random bytes are plain.
-        let looks_like_text = 5 * rest.iter().filter(is_plain).count() >= 4 * rest.len()
-            || (rest.starts_with(b"# ")
-                && rest.iter().all(|byte| is_plain(&byte) || !byte.is_ascii()));
-        if looks_like_text
-            && rest.trim_ascii().starts_with(b"#")
-            && content_lines(&String::from_utf8_lossy(&rest)).count() == 0
+        // UTF-16 and UTF-32 have such zeros, and next to no random key has.
+        if matches!(bytes, [_, 0, _, 0, ..] | [0, _, 0, _, ..])
+            || bytes.windows(5).any(|it| matches!(it, [0, _, 0, _, 0]))
         {
+            return Err(SecretsError::Ambiguous);
+        }
+        let text = String::from_utf8_lossy(bytes);
+        let text = text.trim_start_matches('\u{feff}');
+        let has_lines =
+            text.chars().all(is_printed) && (text.starts_with("# ") || text.ends_with('\n'));
+        if (has_lines || error.is_none()) && content_lines(text).next().is_none() {
             return Err(SecretsError::OnlyComments);
         }
         Ok(Self {
             listed: vec![bytes.trim_ascii().into()],
             undecoded: Vec::new(),
-            begins_with_comment: false,
             is_terminated: false,
-            flaw: error.filter(|_| looks_like_text),
+            flaw: error.filter(|_| has_lines),
         })
     }
 }
 
-fn is_utf8(bytes: &[u8]) -> bool {
-    !bytes.contains(&0) && str::from_utf8(bytes).is_ok()
-}
-
-/// Returns true if `text`, which `bytes` decode to, is what somebody wrote. One in 200 random keys is valid UTF-16, but next to
-/// none has four characters of ASCII in a row then.
-fn is_text(bytes: &[u8], text: &str) -> bool {
-    let has_ascii = || {
-        let mut runs = text.split(|char: char| !char.is_ascii());
-        text.is_ascii() || text.starts_with("# ") || runs.any(|run| run.len() >= 4)
-    };
-    let is_printed = |char: char| !char.is_control() || char.is_whitespace();
-    text.chars().all(is_printed) && (is_utf8(bytes) || has_ascii())
+fn is_printed(character: char) -> bool {
+    !character.is_control() || character.is_whitespace()
 }

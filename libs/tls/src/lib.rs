@@ -26,7 +26,6 @@ pub use config::{client_config, server_config, server_config_for_anonymous_clien
 pub use error::{Part, TlsError};
 pub use identity::Identity;
 pub use offer::{Offer, offer_unverified};
-#[doc(hidden)]
 pub use peer::read_der;
 pub use roots::Roots;
 pub use rustls;

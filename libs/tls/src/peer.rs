@@ -16,7 +16,6 @@ use crate::{Purpose, Roots, TlsError};
 ///
 /// # Errors
 /// As [`crate::Certificate::read`].
-#[doc(hidden)]
 pub fn read_der(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let links = read_certificates(file)?.into_iter();
     Ok(links.map(|link| link.der).collect())
@@ -28,7 +27,6 @@ impl Roots {
     ///
     /// # Errors
     /// The error with which a handshake would fail.
-    #[doc(hidden)]
     pub fn verify_peer(
         &self,
         chain: &[CertificateDer<'static>],

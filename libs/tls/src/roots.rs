@@ -143,7 +143,6 @@ impl Roots {
     }
 
     /// Describes the certificates.
-    #[doc(hidden)]
     pub fn certificates(&self) -> Vec<Certificate> {
         self.links().map(|link| link.description.clone()).collect()
     }

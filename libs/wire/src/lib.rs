@@ -31,6 +31,3 @@ pub use naming_error::NamingErrorKind;
 pub use serializer::{Dialect, Serializer};
 pub use uri::Uri;
 pub use value::Value;
-
-// Releases had these modules here.
-pub use hearth_admin::{access, proof as admin, snapshot};

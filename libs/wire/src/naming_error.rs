@@ -58,21 +58,6 @@ impl NamingErrorKind {
         Self::TimedOut,
     ];
 
-    /// The first ten kinds. The length is part of the type, so this array cannot grow.
-    #[deprecated(note = "use `KNOWN`, which has all kinds")]
-    pub const ALL: [Self; 10] = [
-        Self::UnknownName,
-        Self::NameTaken,
-        Self::InvalidRegex,
-        Self::UnknownMember,
-        Self::Denied,
-        Self::Refused,
-        Self::NoQuorum,
-        Self::CannotAnswer,
-        Self::NothingChanged,
-        Self::OutcomeUnknown,
-    ];
-
     /// Returns the prefix of the texts of this kind, with its separator.
     pub fn prefix(self) -> &'static str {
         match self {

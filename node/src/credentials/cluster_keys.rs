@@ -61,21 +61,13 @@ fn warnings(file: &str, secrets: &Secrets, purpose: Purpose) -> Vec<String> {
             "{file}: the text after # belongs to the {noun} before it; a comment needs a line of its own"
         ));
     }
-    // They take a file in UTF-16 as a whole.
-    if purpose == Purpose::Cluster && secrets.begins_with_comment && secrets.undecoded.is_empty() {
-        warnings.push(format!(
-            "{file} begins with a comment, which nodes before 0.3.0 take for their key, so this node would \
-             refuse them; put the key on the first line, on all nodes"
-        ));
-    }
     let with_option = |warning| format!("{option}: {warning}");
     warnings.into_iter().map(with_option).collect()
 }
 
-/// Puts the secrets of a file into use. A node of an earlier release may have read another key from the same file.
+/// Puts the secrets of a file into use.
 pub(crate) fn set(keys: &ClusterKeys, secrets: Secrets) {
-    keys.set_fallback(secrets.undecoded.first().map(Vec::as_slice));
-    keys.set(secrets.into_all());
+    keys.set_with_spellings(secrets.listed, secrets.undecoded);
 }
 
 /// The secrets in use.
@@ -101,7 +93,7 @@ impl InUse {
         // A line was added in another encoding.
         let is_swallowed =
             |key: &[u8]| !key.is_empty() && last.windows(key.len()).any(|part| part == key);
-        (new.flaw.is_some() && any(&is_swallowed)).then_some("is no longer text")
+        (str::from_utf8(last).is_err() && any(&is_swallowed)).then_some("is no longer text")
     }
 }
 

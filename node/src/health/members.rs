@@ -178,7 +178,7 @@ pub(super) async fn compare_settings(context: &Context) -> ! {
         asked.retain(|member| leads || status.leader == Some(member.id));
         let found = join_all(asked.into_iter().map(|it| difference(context, it, leads))).await;
         let found = found.into_iter().flatten().next();
-        // A node that is starting or stopping answers as one of an earlier release does.
+        // A node that is starting or stopping answers no questions for a moment.
         let is_lasting = found == last;
         context
             .alarms
@@ -207,7 +207,7 @@ async fn difference(context: &Context, member: MemberInfo, leads: bool) -> Optio
              nodes the same"
         )),
         Err(AskMemberError::Unsupported(reason)) => Some(format!(
-            "health checks need all nodes to be upgraded and running: {reason}"
+            "health checks need all nodes to be running: {reason}"
         )),
         Err(_) => None,
     }

@@ -226,14 +226,14 @@ pub(super) async fn get_name(
 }
 
 fn wait_duration(text: &str) -> Result<Duration, Problem> {
-    let seconds = text.parse().ok();
-    let seconds = seconds.filter(|seconds| (0.0..=WAIT_SECONDS_MAX).contains(seconds));
-    seconds.map(Duration::from_secs_f64).ok_or_else(|| {
-        let text = excerpt(text);
-        Problem::invalid(format!(
-            "invalid wait '{text}': expected 0 to {WAIT_SECONDS_MAX} seconds"
-        ))
-    })
+    let wait = hearth_text::parse_duration(text);
+    wait.filter(|it| it.as_secs_f64() <= WAIT_SECONDS_MAX)
+        .ok_or_else(|| {
+            let text = excerpt(text);
+            Problem::invalid(format!(
+                "invalid wait '{text}': expected 0 to {WAIT_SECONDS_MAX} seconds"
+            ))
+        })
 }
 
 /// Adds the entity tag of a name to an answer.

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::{EnvFilter, reload};
 
-pub use crate::config::{LogConfig, LogFormat};
+use crate::config::{LogConfig, LogFormat};
 use crate::logging::line_queue::LineQueue;
 use crate::logging::log_file::{LogFile, NO_READER};
 use crate::process::Unstopping;
@@ -164,11 +164,7 @@ const EXCERPT_LEN_MAX: usize = 256;
 /// string value and not with `%`: a string value is written with quotes and escapes, so that it cannot pass for
 /// another part of the line.
 pub(crate) fn excerpt(text: &str) -> Cow<'_, str> {
-    if text.len() <= EXCERPT_LEN_MAX {
-        return Cow::Borrowed(text);
-    }
-    let end = text.floor_char_boundary(EXCERPT_LEN_MAX);
-    Cow::Owned(format!("{}… ({} bytes)", &text[..end], text.len()))
+    hearth_text::excerpt(text, EXCERPT_LEN_MAX)
 }
 
 fn tell_dropped(count: u64) {
@@ -184,18 +180,6 @@ fn log_panic(info: &PanicHookInfo<'_>) {
         place = info.location().map(tracing::field::display),
         "panic"
     );
-}
-
-/// Makes a [`Log`] that of the process, for good. Lines that are not yet written when the process exits are lost.
-///
-/// # Errors
-/// Those of [`Log::open`] and [`Log::start`].
-#[deprecated(note = "use `Log::open` and `Log::start`")]
-pub fn start(config: &LogConfig) -> io::Result<()> {
-    let mut log = Log::open()?;
-    log.start(config)?;
-    std::mem::forget(log);
-    Ok(())
 }
 
 #[cfg(test)]
@@ -214,14 +198,5 @@ mod tests {
             let filter = env_filter(text).unwrap().to_string();
             assert_eq!(filter.matches("::notice=info").count(), count, "{filter}");
         }
-    }
-
-    #[test]
-    fn an_excerpt_is_bounded_and_ends_between_characters() {
-        assert_eq!(excerpt("short"), "short");
-        let long = format!("x{}", "ü".repeat(1000));
-        let cut = excerpt(&long);
-        assert!(cut.ends_with("ü… (2001 bytes)"), "{cut}");
-        assert!(cut.len() < EXCERPT_LEN_MAX + 20, "{cut}");
     }
 }

@@ -115,7 +115,6 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
 
 /// Starts a name server with the HTTP server in `http`, which may outlast it.
 async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<RunningNs, NodeError> {
-    let config = config.without_deprecated();
     let bound = listen::bind(&config).await?;
     let floating_sockets = floating::bind(&config.listen, &bound)?;
     let floating_address = floating::address(&config.listen, &bound);

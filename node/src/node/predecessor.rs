@@ -27,7 +27,7 @@ const PORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time that a node has to close its HTTP port and its file. It first gives its last calls up to seven seconds.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The time that a node has to close its data directory if it does not show that it stops, as before 0.6.0.
+/// The time that a node has to close its data directory if it does not show that it stops.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest wait for a node that stops. It exceeds the sum of the limits of its steps.

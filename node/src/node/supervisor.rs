@@ -34,8 +34,7 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// [`NodeError`] if the node cannot start, fails while it runs, or is stopped by a second signal.
-pub fn start_ns_loop(config: NodeConfig) -> Result<(), NodeError> {
-    let mut config = config.without_deprecated();
+pub fn start_ns_loop(mut config: NodeConfig) -> Result<(), NodeError> {
     config.clients.connection_count_max = open_files::make_room_for(&config);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(process::worker_count().map_err(NodeError::Process)?)

@@ -23,7 +23,7 @@ struct Name<'a> {
 pub(super) fn run(dir: &Path) -> Outcome {
     let mut out = BufWriter::new(io::stdout().lock());
     let mut is_damaged = false;
-    offline::dump_with_leases(
+    offline::dump(
         dir,
         &mut |name, entry, lease| write_line(&mut out, name, entry, lease).map_err(on_stdout),
         &mut |reason| {

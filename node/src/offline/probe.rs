@@ -2,7 +2,7 @@
 //!
 //! It asks `/readyz` in the clear, so it needs no key, token or certificate, whatever the server demands of others.
 
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
@@ -12,9 +12,6 @@ use crate::settings::OfflineSettings;
 /// The longest time that connecting and reading may take, each.
 const PATIENCE: Duration = Duration::from_secs(4);
 
-/// Maximum length of the answer in bytes.
-const ANSWER_LEN_MAX: u64 = 16 << 10;
-
 /// Returns what the node at `address` says about itself. If no HTTP server is there, it is enough that `other_port`
 /// accepts connections: the port for Pyro programs does so only once the node serves.
 ///
@@ -22,18 +19,17 @@ const ANSWER_LEN_MAX: u64 = 16 << 10;
 /// The reason why the node is not ready.
 pub(super) fn run(address: &HttpAddress, other_port: Option<u16>) -> Result<String, String> {
     let (host, port) = (or_localhost(address.host.as_deref()), address.port);
-    let answer = match (connect(host, port).and_then(ask), other_port) {
+    let stream = match (connect(host, port), other_port) {
         (Err(error), Some(other)) if error.kind() == io::ErrorKind::ConnectionRefused => {
             return knock(host, other);
         }
-        (answer, _) => answer.map_err(|error| silence(host, port, &error))?,
+        (stream, _) => stream.map_err(|error| silence(host, port, &error))?,
     };
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
-    let body = body.trim_end();
-    match head.split(' ').nth(1) {
-        Some("200") if body.starts_with("ready") => Ok(body.to_owned()),
-        Some("503") if body.starts_with("not ready") => Err(body.to_owned()),
-        Some("503") => Err("the HTTP server has too many connections".to_owned()),
+    match ask(stream) {
+        Ok((200, body)) if body.starts_with("ready") => Ok(body.trim_end().to_owned()),
+        Ok((503, body)) if body.starts_with("not ready") => Err(body.trim_end().to_owned()),
+        Ok((503, _)) => Err("the HTTP server has too many connections".to_owned()),
+        Err(error) if error.kind() != io::ErrorKind::Other => Err(silence(host, port, &error)),
         _ => Err(format!(
             "{host} at port {port} is not the HTTP server of hearthd; give the port of --http"
         )),
@@ -88,16 +84,11 @@ fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     Err(failure)
 }
 
-fn ask(mut stream: TcpStream) -> io::Result<String> {
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n")?;
-    let mut answer = Vec::new();
-    let read = stream.take(ANSWER_LEN_MAX).read_to_end(&mut answer);
-    match read {
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-            Err(io::ErrorKind::TimedOut.into())
-        }
-        Err(error) if answer.is_empty() => Err(error),
-        _ => Ok(String::from_utf8_lossy_owned(answer)),
-    }
+fn ask(stream: TcpStream) -> io::Result<(u16, String)> {
+    stream.set_nonblocking(true)?;
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_all().build()?.block_on(async {
+        let asking = hearth_net::ask_readiness(stream.try_into()?);
+        tokio::time::timeout(PATIENCE, asking).await?
+    })
 }

@@ -36,7 +36,7 @@ pub(super) fn run(path: &Path, dir: &Path, node_id: u64, cluster_name: Option<St
     };
     let predecessor = about.cluster_id.unwrap_or_default();
     let predecessor = u128::from_str_radix(&predecessor, 16).unwrap_or_default();
-    let restore = || offline::restore_after(predecessor, dir, who, &header, &mut sections);
+    let restore = || offline::restore(predecessor, dir, who, &header, &mut sections);
     tell(&owner::keeping(dir, restore)?)?;
     Ok(ExitCode::SUCCESS)
 }

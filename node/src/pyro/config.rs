@@ -5,11 +5,9 @@ use std::fmt;
 use std::time::Duration;
 
 use hearth_raft::ClusterKeys;
-use hearth_wire::{Limits, Uri};
+use hearth_wire::Uri;
 
-use crate::config::{ClientConfig, ReadMode, SerializerSet, ServerType};
-#[allow(deprecated)]
-use crate::settings::deprecated::{DEFAULT_LIMITS, DEFAULTS};
+use crate::config::{ClientConfig, SerializerSet};
 
 /// The configuration of a [`Front`](super::Front). Start from [`FrontConfig::new`] and change individual fields.
 #[derive(Clone)]
@@ -51,50 +49,11 @@ pub struct FrontConfig {
     pub drain_timeout: Duration,
     /// Those of Pyro5's own serializers that its clients may use.
     pub pyro5_serializers: SerializerSet,
-
-    // The fields of the first release; `crate::deprecated` copies their values into `clients`.
-    #[doc(hidden)]
-    #[deprecated = "use `clients.hmac_key`"]
-    pub hmac_key: Option<Box<[u8]>>,
-    #[doc(hidden)]
-    #[deprecated = "use `clients.reads`"]
-    pub reads: ReadMode,
-    #[doc(hidden)]
-    #[deprecated = "use `clients.connection_count_max`"]
-    pub connection_count_max: usize,
-    #[doc(hidden)]
-    #[deprecated = "use `clients.idle_timeout`"]
-    pub idle_timeout: Option<Duration>,
-    #[doc(hidden)]
-    #[deprecated = "use `clients.header_timeout`"]
-    pub header_timeout: Duration,
-    #[doc(hidden)]
-    #[deprecated = "use `clients.limits`"]
-    pub limits: Limits,
-    #[doc(hidden)]
-    #[deprecated = "use `clients.compression`"]
-    pub compression: bool,
-    #[doc(hidden)]
-    #[deprecated = "use `clients.pyro4_serializers`"]
-    pub pyro4_serializers: SerializerSet,
-    #[doc(hidden)]
-    #[deprecated = "use `clients.server_type`"]
-    pub server_type: ServerType,
-    #[doc(hidden)]
-    #[deprecated = "use `clients.ns_port`"]
-    pub ns_port: u16,
-    #[doc(hidden)]
-    #[deprecated = "use `clients.call_timeout`"]
-    pub write_deadline: Duration,
-    #[doc(hidden)]
-    #[deprecated = "use `clients.call_timeout`"]
-    pub read_timeout: Duration,
 }
 
 impl FrontConfig {
     /// Returns the settings of a plain `pyro4-ns` at `ns_uri`. `daemon_location` is the internal location as a
     /// text.
-    #[allow(deprecated)]
     pub fn new(ns_uri: Uri, daemon_location: impl Into<String>) -> Self {
         Self {
             ns_uri,
@@ -112,18 +71,6 @@ impl FrontConfig {
             cluster_keys: ClusterKeys::default(),
             drain_timeout: Duration::from_secs(5),
             pyro5_serializers: SerializerSet::ALL,
-            hmac_key: None,
-            reads: ReadMode::default(),
-            connection_count_max: DEFAULTS.connection_count_max,
-            idle_timeout: None,
-            header_timeout: DEFAULTS.header_timeout,
-            limits: DEFAULT_LIMITS,
-            compression: false,
-            pyro4_serializers: SerializerSet::PYRO4_DEFAULT,
-            server_type: ServerType::default(),
-            ns_port: DEFAULTS.port,
-            write_deadline: DEFAULTS.call_timeout,
-            read_timeout: DEFAULTS.call_timeout,
         }
     }
 }

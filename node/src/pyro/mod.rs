@@ -24,15 +24,12 @@ pub(crate) use connection::listener::serve_as;
 use self::connection::expansion::Expansions;
 use self::connection::{listener, places};
 use self::objects::streams::Streams;
-pub use crate::config::{ReadMode, SerializerSet, ServerType};
 use crate::logging::drops::DropLog;
 use crate::metrics::{FrontNumbers, Metrics};
 pub use crate::network::listen::Listener;
 use crate::process::open_files;
 use crate::service::audit::Audit;
 use crate::service::{Service, ServiceConfig};
-#[allow(deprecated)]
-pub use crate::settings::deprecated::DEFAULT_LIMITS;
 
 /// The front end of one node. It may serve several listeners at once; they share its limits on connections and
 /// memory.
@@ -73,7 +70,6 @@ impl Front {
         metrics: Metrics,
         audit: Audit,
     ) -> Self {
-        config.take_deprecated();
         let clients = &mut config.clients;
         clients.hmac_key.take_if(|key| key.is_empty());
         let limits = clients.limits;

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use hearth_settings::Options;
-use hearth_settings::table::{AUTOCLEAN, AUTOCLEAN_GUARD, Argument, Row, SECTIONS, TABLE};
+use hearth_settings::table::{Argument, Row, SECTIONS, TABLE};
 
 const ABOUT: &str = "A replicated name server for Pyro4 and Pyro5.";
 
@@ -30,13 +30,6 @@ const PYRO4_NS: [&str; 11] = [
     "storage",
     "nobc",
     "key",
-];
-
-/// Abbreviations that were unique in a release, before other options began with them, and their options.
-const RELEASED_ABBREVIATIONS: [(&str, &str); 3] = [
-    ("hea", "heartbeat-interval"),
-    ("r", "reads"),
-    ("re", "reads"),
 ];
 
 /// The result of reading a command line.
@@ -86,29 +79,6 @@ pub(crate) fn read(words: impl IntoIterator<Item = OsString>) -> Parsed {
             });
         }
     }
-}
-
-/// Returns a hint if `words` abbreviate `--autoclean-guard` so that it reads like the setting `autoclean`, which has no
-/// option. `options` is what [`read`] has made of them.
-pub(crate) fn autoclean_hint(words: &[OsString], options: &Options) -> Option<String> {
-    // Otherwise such a word is the value of another option.
-    let sets_guard = options
-        .given
-        .iter()
-        .any(|(name, _)| *name == AUTOCLEAN_GUARD.row.name);
-    if !sets_guard && options.mistakes.is_empty() {
-        return None;
-    }
-    let setting_as_option = format!("--{}", AUTOCLEAN.row.name);
-    let abbreviation = words
-        .iter()
-        .filter_map(|word| word.to_str()?.split('=').next())
-        // Shorter words are ambiguous, because of --audit-log.
-        .find(|option| option.starts_with("--aut") && setting_as_option.starts_with(option))?;
-    Some(format!(
-        "{abbreviation} is short for --autoclean-guard, and does not turn autoclean on or off. The setting autoclean has \
-         no option: set HEARTH_AUTOCLEAN=SECONDS, or autoclean = SECONDS in the file of --config"
-    ))
 }
 
 /// Returns true for `--help` and its abbreviations.
@@ -165,10 +135,9 @@ fn abbreviations(name: &'static str) -> impl Iterator<Item = &'static str> {
         let mut options = PYRO4_NS.iter().filter(|option| option.starts_with(start));
         options.next() == Some(&name) && options.next().is_none()
     };
-    let is_released = move |start: &&str| RELEASED_ABBREVIATIONS.contains(&(start, name));
     (1..name.len())
         .filter_map(move |len| name.get(..len))
-        .filter(move |start| is_unique(start) || is_released(start))
+        .filter(is_unique)
 }
 
 fn option(row: &'static Row) -> Option<Arg> {
@@ -293,10 +262,9 @@ mod tests {
         gives(&["--p", "7"], &[("port", "7")]);
         gives(&["--p=7"], &[("port", "7")]);
         gives(&["--no"], &[("nobc", "true")]);
-        gives(&["--re", "stale"], &[("reads", "stale")]);
         gives(&["--unix", "/s"], &[("unixsocket", "/s")]);
         gives(
-            &["--peer-a", "h:1", "--nod", "3", "--hea=5"],
+            &["--peer-a", "h:1", "--nod", "3", "--heart=5"],
             &[
                 ("node-id", "3"),
                 ("peer-addr", "h:1"),
@@ -338,7 +306,7 @@ mod tests {
 
     #[test]
     fn the_short_help_fits_on_a_screen_and_agrees_with_the_table() {
-        let Parsed::Text(text) = read(["hearthd", "--hea=5", "-h"].map(OsString::from)) else {
+        let Parsed::Text(text) = read(["hearthd", "--heart=5", "-h"].map(OsString::from)) else {
             panic!("-h was not recognised");
         };
         assert!(text.lines().count() <= 40, "{text}");

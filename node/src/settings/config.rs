@@ -32,10 +32,6 @@ pub use super::{ConfigError, Request, load};
 use crate::credentials::access::AccessRules;
 use crate::credentials::admission::Admission;
 pub use crate::credentials::tls::{Tls, TlsFiles};
-#[allow(deprecated)]
-use crate::settings::deprecated::DEFAULT_LIMITS;
-#[allow(deprecated)]
-pub use crate::settings::deprecated::{Birth, DEFAULTS, Defaults};
 
 /// Declares groups of settings. A field is declared as `name: type = value`, where the value is read from the
 /// sources of the settings. `read` evaluates the values in the order of the fields; `Default` does so without
@@ -52,7 +48,6 @@ macro_rules! groups {
             $($(#[$attribute])* pub $field: $type,)*
         }
 
-        #[allow(deprecated)]
         impl $group {
             pub(super) fn read($sources: &mut Sources) -> Self {
                 Self { $($field: $value,)* }
@@ -81,7 +76,7 @@ groups! { sources:
     /// config.storage.location = StorageLocation::Rocks("/var/lib/hearth".into());
     /// config.clients.call_timeout = Duration::from_secs(3);
     /// ```
-    #[derive(Clone)]
+    #[derive(Debug, Clone)]
     pub struct NodeConfig {
         /// The socket for clients.
         pub listen: ListenConfig = ListenConfig::read(sources),
@@ -114,60 +109,7 @@ groups! { sources:
         /// machines can change names without any check.
         pub has_own_banner: bool = false,
         /// The sources of these settings, for `nsctl cluster verify`.
-        #[doc(hidden)]
         pub provenance: Provenance = Provenance::of(sources),
-
-        // The fields of the first release; `crate::deprecated` moves their values into the groups.
-        #[doc(hidden)] #[deprecated = "use `listen.bind`"]
-        pub bind: Bind = Bind::tcp(DEFAULTS.host, DEFAULTS.port),
-        #[doc(hidden)] #[deprecated = "use `listen.nat`"]
-        pub nat: Option<Nat> = None,
-        #[doc(hidden)] #[deprecated = "use `listen.sock_reuse`"]
-        pub sock_reuse: bool = true,
-        #[doc(hidden)] #[deprecated = "use `listen.prefer_ip_version`"]
-        pub prefer_ip_version: IpPreference = DEFAULTS.prefer_ip_version,
-        #[doc(hidden)] #[deprecated = "use `discovery`"]
-        pub broadcast: Option<Broadcast> = checks::broadcast(&Sources::default()),
-        #[doc(hidden)] #[deprecated = "use `storage.sync_record`"]
-        pub sync_record: Option<PathBuf> = None,
-        #[doc(hidden)] #[deprecated = "use `storage.log_len_max`"]
-        pub log_len_max: u64 = Tuning::default().log_len_max,
-        #[doc(hidden)] #[deprecated = "use `cluster.node_id`"]
-        pub node_id: Option<u64> = None,
-        #[doc(hidden)] #[deprecated = "use `cluster.name`"]
-        pub cluster_name: String = DEFAULTS.cluster_name.to_owned(),
-        #[doc(hidden)] #[deprecated = "use `cluster.election_timeout`"]
-        pub election_timeout: (Duration, Duration) = DEFAULTS.election_timeout,
-        #[doc(hidden)] #[deprecated = "use `cluster.heartbeat_interval`"]
-        pub heartbeat_interval: Duration = DEFAULTS.heartbeat_interval,
-        #[doc(hidden)] #[deprecated = "use `clients.hmac_key`"]
-        pub hmac_key: Option<Box<[u8]>> = None,
-        #[doc(hidden)] #[deprecated = "use `clients.reads`"]
-        pub reads: ReadMode = ReadMode::default(),
-        #[doc(hidden)] #[deprecated = "use `clients.connection_count_max`"]
-        pub connection_count_max: usize = DEFAULTS.connection_count_max,
-        #[doc(hidden)] #[deprecated = "use `clients.idle_timeout`"]
-        pub idle_timeout: Option<Duration> = None,
-        #[doc(hidden)] #[deprecated = "use `clients.call_timeout`"]
-        pub call_timeout: Duration = DEFAULTS.call_timeout,
-        #[doc(hidden)] #[deprecated = "use `clients.header_timeout`"]
-        pub header_timeout: Duration = DEFAULTS.header_timeout,
-        #[doc(hidden)] #[deprecated = "use `clients.limits`"]
-        pub limits: Limits = DEFAULT_LIMITS,
-        #[doc(hidden)] #[deprecated = "use `clients.compression`"]
-        pub compression: bool = false,
-        #[doc(hidden)] #[deprecated = "use `clients.pyro4_serializers`"]
-        pub pyro4_serializers: SerializerSet = SerializerSet::PYRO4_DEFAULT,
-        #[doc(hidden)] #[deprecated = "use `clients.server_type`"]
-        pub server_type: ServerType = ServerType::default(),
-        #[doc(hidden)] #[deprecated = "use `clients.ns_port`"]
-        pub ns_port: u16 = DEFAULTS.port,
-        #[doc(hidden)] #[deprecated = "use `logging`"]
-        pub log: LogConfig = LogConfig::default(),
-        #[doc(hidden)] #[deprecated = "log them yourself"]
-        pub notices: Vec<String> = Vec::new(),
-        #[doc(hidden)] #[deprecated = "log a warning yourself"]
-        pub key_on_command_line: bool = false,
     }
 
     /// The socket for clients.
@@ -366,28 +308,6 @@ impl NodeConfig {
         let peers = peers.and_then(|peers| peers.tls.as_ref());
         let clients = self.clients.tls.iter().cloned();
         clients.chain(peers.map(Tls::for_peers)).collect()
-    }
-}
-
-/// Leaves out the deprecated fields, of which one is a key.
-impl fmt::Debug for NodeConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeConfig")
-            .field("listen", &self.listen)
-            .field("clients", &self.clients)
-            .field("discovery", &self.discovery)
-            .field("storage", &self.storage)
-            .field("cluster", &self.cluster)
-            .field("autoclean", &self.autoclean)
-            .field("health", &self.health)
-            .field("http", &self.http)
-            .field("backups", &self.backups)
-            .field("audit", &self.audit)
-            .field("exits_with_stdin", &self.exits_with_stdin)
-            .field("logging", &self.logging)
-            .field("banner", &self.banner)
-            .field("has_own_banner", &self.has_own_banner)
-            .finish_non_exhaustive()
     }
 }
 

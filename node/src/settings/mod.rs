@@ -10,7 +10,6 @@ pub mod config;
 pub(crate) mod checks;
 pub(crate) mod cluster;
 pub(crate) mod command_line;
-pub(crate) mod deprecated;
 pub(crate) mod floating;
 pub(crate) mod paths;
 pub(crate) mod provenance;
@@ -57,8 +56,7 @@ pub fn load(
         Parsed::Options(options) => options,
     };
     let only_check = options.only_check;
-    let hint = command_line::autoclean_hint(&words, &options);
-    let (config, sources) = read(options, hint, environment)?;
+    let (config, sources) = read(options, environment)?;
     if only_check {
         return Ok(Request::Print(report::report(&sources)));
     }
@@ -90,7 +88,7 @@ pub(crate) fn load_given(
         given,
         ..Options::default()
     };
-    let (config, sources) = read(options, None, environment)?;
+    let (config, sources) = read(options, environment)?;
     Ok((config, sources.notices))
 }
 
@@ -155,15 +153,13 @@ pub(crate) fn log_filter_in(file: &str) -> Result<FoundFilter, String> {
     })
 }
 
-/// Reads and checks all sources. `hint` is about the command line: it follows the mistakes, or else becomes a notice.
+/// Reads and checks all sources.
 fn read(
     options: Options,
-    hint: Option<String>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<(Box<NodeConfig>, Sources), ConfigError> {
     let only_check = options.only_check;
     let mut sources = Sources::read(options, environment);
-    sources.hints.extend(hint);
     secrets::check_files(&mut sources);
     let config = Box::new(NodeConfig::read(&mut sources));
     if only_check {

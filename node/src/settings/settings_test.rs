@@ -57,40 +57,52 @@ fn no_arguments_mean_the_defaults() {
 }
 
 #[test]
-fn an_abbreviation_that_reads_like_autoclean_sets_the_guard_and_names_the_setting() {
-    let is_hint = |text: &String| {
-        text.contains("is short for --autoclean-guard") && text.contains("HEARTH_AUTOCLEAN=SECONDS")
-    };
-    for words in [
-        &["--autoclean", "on"][..],
-        &["--autoclean=on"],
-        &["--auto", "1"],
-        &["--aut=off"],
-    ] {
-        let (config, notices) = run(words, &[]).unwrap();
-        assert!(config.autoclean.is_none(), "{words:?}");
-        assert!(notices.iter().any(is_hint), "{words:?}: {notices:?}");
+fn autoclean_has_an_option() {
+    for words in [&["--autoclean", "30"][..], &["--autoclean=30s"]] {
+        let (config, _) = run(words, &[]).unwrap();
+        assert!(config.autoclean.is_some(), "{words:?}");
     }
-    for words in [&["--autoclean", "30"][..], &["--autoclean"]] {
-        let mistakes = run(words, &[]).unwrap_err();
-        assert!(mistakes.iter().any(is_hint), "{words:?}: {mistakes:?}");
-    }
-    for words in [
-        ["--autoclean-guard", "on"],
-        ["--autoclean-g", "on"],
-        ["--cluster-name", "--autoclean"],
-    ] {
-        assert!(!notices(&words, &[]).iter().any(is_hint), "{words:?}");
-    }
-    let words = ["hearthd", "--autoclean", "off", "--check-config"].map(OsString::from);
-    let Ok(Request::Print(report)) = load(words, []) else {
-        panic!("--check-config prints no report");
-    };
-    assert!(report.contains("autoclean-guard = \"off\""), "{report}");
+    let mistakes = run(&["--autoclean", "on"], &[]).unwrap_err();
     assert!(
-        report.contains("# warning: --autoclean is short for"),
-        "{report}"
+        mistakes[0].starts_with("--autoclean: invalid duration 'on'"),
+        "{mistakes:?}"
     );
+}
+
+#[test]
+fn every_duration_and_every_size_may_have_a_unit() {
+    fn same<T: PartialEq + std::fmt::Debug>(
+        setting: &table::Setting<T>,
+        bare: &str,
+        with_unit: &str,
+    ) {
+        assert_eq!(
+            setting.parse(bare).unwrap(),
+            setting.parse(with_unit).unwrap(),
+            "{}",
+            setting.row.name
+        );
+    }
+    for setting in [
+        &table::AUTOCLEAN,
+        &table::HEALTH_INTERVAL,
+        &table::LOOKUP_WAIT,
+        &table::COMMTIMEOUT,
+        &table::HEADER_TIMEOUT,
+        &table::LOG_SLOW,
+        &table::SNAPSHOT_EVERY,
+        &table::CALL_TIMEOUT,
+    ] {
+        same(setting, "90", "90s");
+        same(setting, "3600", "1h");
+    }
+    same(&table::HEALTH_TIMEOUT, "1.5", "1500ms");
+    same(&table::HEARTBEAT_INTERVAL, "100", "0.1s");
+    same(&table::ELECTION_TIMEOUT, "1000-2000", "1s-2s");
+    same(&table::MAX_REGISTRATION_SIZE, "1048576", "1MiB");
+    same(&table::MAX_MESSAGE_SIZE, "1048576", "1MiB");
+    same(&table::AUDIT_LOG_SIZE, "1048576", "1MiB");
+    same(&table::LOG_SIZE_MAX, "1048576", "1MiB");
 }
 
 #[test]
@@ -177,7 +189,7 @@ fn a_mistake_names_the_value_and_the_limit() {
         ),
         (
             ["--call-timeout", "1e18"],
-            "--call-timeout: invalid duration '1e18': expected 0 to 31622400 seconds",
+            "--call-timeout: invalid duration '1e18': expected 0 to 31622400 seconds, as in 30, 90s or 10m",
         ),
         (
             ["--call-timeout", "0"],
@@ -185,7 +197,7 @@ fn a_mistake_names_the_value_and_the_limit() {
         ),
         (
             ["--call-timeout", "soon"],
-            "--call-timeout: invalid duration 'soon': expected 0 to 31622400 seconds",
+            "--call-timeout: invalid duration 'soon': expected 0 to 31622400 seconds, as in 30, 90s or 10m",
         ),
     ] {
         assert_eq!(run(&words, &[]).unwrap_err(), [expected]);

@@ -118,9 +118,11 @@ fn a_file_that_is_half_written_or_bad_changes_nothing_until_it_is_mended() {
     write(&at("key"), &KEY[..5]);
     // As PowerShell's `>>` does it.
     let token = std::fs::File::options().append(true).open(at("token"));
-    token.unwrap().write_all(&FORMS[4](NEW)).unwrap();
+    token.unwrap().write_all(&FORMS[2](NEW)).unwrap();
     write(&at("rules"), "");
     said("key seems to be cut off");
+    said("token is not UTF-8");
+    write(&at("token"), [KEY.as_bytes(), b"\n# Schl\xfcssel"].concat());
     said("token is no longer text");
     said("there is no [[rule]]");
     assert!(all_is_as_before());

@@ -11,15 +11,14 @@ use std::process::{Command, Output};
 use crate::support::client::Client;
 use crate::support::cluster::item;
 use crate::support::{PATIENCE, Server, hearthd};
-use hearth_node::config::{Request, load};
+use hearth_admin::proof;
 use hearth_test_support::reserved_addr;
-use hearth_wire::admin;
 
 pub(crate) const KEY: &str = "0123456789abcdef0123456789abcdef";
 const COMMENT: &str = "# the key of the lab";
 
 /// The ways to save a text.
-pub(crate) const FORMS: [fn(&str) -> Vec<u8>; 6] = [
+pub(crate) const FORMS: [fn(&str) -> Vec<u8>; 4] = [
     |text| text.into(),
     |text| format!("\u{feff}{}", text.replace('\n', "\r\n")).into(),
     |text| {
@@ -29,8 +28,6 @@ pub(crate) const FORMS: [fn(&str) -> Vec<u8>; 6] = [
         )
     },
     |text| utf16(&format!("\u{feff}{text}"), u16::to_be_bytes),
-    |text| utf16(text, u16::to_le_bytes),
-    |text| utf16(text, u16::to_be_bytes),
 ];
 
 fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
@@ -82,7 +79,7 @@ impl Node {
         let status = ask("status", vec![]).unwrap();
         let nonce = ask("challenge", vec![]).unwrap();
         let cluster = item(&status, "cluster_id").as_str().unwrap();
-        let proof = admin::proof(key, cluster, nonce.as_str().unwrap());
+        let proof = proof::proof(key, cluster, nonce.as_str().unwrap());
         ask("authorize", vec![proof.into()]).ok().map(|_| client)
     }
 
@@ -176,42 +173,6 @@ fn a_node_joins_whatever_form_its_key_has() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
-async fn a_node_joins_one_that_reads_the_same_file_without_decoding_it() {
-    for content in [FORMS[1](KEY), FORMS[2](KEY)] {
-        let dir = tempfile::tempdir().unwrap();
-        let (file, peer) = (dir.path().join("key"), reserved_addr());
-        write(&file, &content);
-        let storage = format!("rocksdb:{}/data", dir.path().display());
-        let founders = format!("1={peer}");
-        let words = [
-            "hearthd",
-            "-n",
-            "127.0.0.1",
-            "-p",
-            "0",
-            "-s",
-            &storage,
-            "--node-id",
-            "1",
-            "--initial-cluster",
-            &founders,
-        ];
-        let Ok(Request::Run { config, .. }) = load(words.map(Into::into), []) else {
-            panic!("the options are valid");
-        };
-        // As a release has them.
-        config.cluster.peers.as_ref().unwrap().keys.set([content]);
-        let earlier = hearth_node::start_ns(*config).await.unwrap();
-        let mut learner = hearthd(&["-n", "127.0.0.1", "-p", "0", "--learner"]);
-        learner.args(["--join", &peer, "--peer-addr", &reserved_addr()]);
-        learner.arg("--cluster-key-file").arg(&file);
-        assert!(Server::run(learner).stop().0.success());
-        earlier.shutdown().await;
-    }
-}
-
 #[test]
 fn what_a_release_read_as_the_key_stays_valid() {
     let binary = b"#\0\xff\xfe\n# \x80\x01\x9f\xe2\x10\xc4\xd8\x93\x02\xee\x8a".to_vec();
@@ -249,13 +210,6 @@ fn a_file_that_cannot_be_used_is_named_with_its_option() {
             assert!(report.contains(warning), "{report}");
         }
     }
-    write(&file, format!("{COMMENT}\n{KEY}\n"));
-    let report = String::from_utf8(check(WITH_KEY, &file).stdout).unwrap();
-    let warning = format!(
-        "--cluster-key-file: {} begins with a comment",
-        file.display()
-    );
-    assert!(report.contains(&warning), "{report}");
     write(&file, b"# a\n# B\xfcro\n");
     for option in ["--config", "--access"] {
         let text = refusal(check(&[option], &file));

@@ -4,25 +4,39 @@ use super::{Core, Services};
 use crate::bootstrap::data_dir::DataDir;
 use crate::bootstrap::founding::commit_founding;
 use crate::bootstrap::waits::Waits;
-use crate::error::{ReadError, StartError};
+use crate::error::{ReadError, StartError, WriteError};
 use crate::leader::tracker::Leadership;
-use crate::membership::rules::RulesKeeper;
 use crate::node::Node;
 use crate::read::Reads;
 use crate::rpc::{LinkState, Strangers};
 use crate::store::Raft;
+use hearth_storage::{Command, RULES};
 use std::time::Duration;
-use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 /// The time after which a start that still waits logs what it waits for.
 const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The longest time that a start waits for the newest rules of the registry.
+const RULES_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Services {
+    /// Puts the newest [rules](hearth_storage::rules) in force. No member needs to be asked, because each release that
+    /// speaks this one's protocol has them. Newer ones must wait until all members have their release.
+    pub(crate) async fn use_rules(&self, deadline: Instant) -> Result<(), WriteError> {
+        let (command, mut claim) = (Command::UseRules { rules: RULES }, self.disk.claim());
+        self.disk
+            .admits_within(&command, &mut claim)
+            .map_err(WriteError::DiskFull)?;
+        self.writer.write(command, deadline).await.map(drop)
+    }
+}
 
 /// Catches up and opens the node's session. Gives up if there is no majority for `majority_wait`.
 pub(super) async fn take_part(
     core: &Core,
     services: &Services,
     majority_wait: Option<Duration>,
-    tasks: &mut JoinSet<()>,
 ) -> Result<(), StartError> {
     let node = &core.node;
     let has_majority = tokio::select! {
@@ -31,14 +45,12 @@ pub(super) async fn take_part(
         // The node keeps running, so that it can tell its clients and its operator why it does not serve.
         _ = services.divergence.0.wait() => return Ok(()),
     };
-    // On a single-node cluster this activates the rules before the first client is served.
-    let rules = RulesKeeper {
-        node: node.clone(),
-        registry: core.registry.clone(),
-        writer: services.writer.clone(),
-    };
-    if !has_majority || !rules.step().await? {
-        tasks.spawn(rules.run());
+    if has_majority && core.registry.rules()? < RULES {
+        // If this fails, as on a full disk, the first write that needs the rules tries again.
+        let deadline = Instant::now() + RULES_TIMEOUT;
+        if let Err(error) = services.use_rules(deadline).await {
+            tracing::debug!(%error, "the newest rules of the registry are not in force yet");
+        }
     }
     Ok(())
 }

@@ -32,7 +32,7 @@ use crate::bootstrap::founding::identity_in_cluster;
 use crate::bootstrap::removal::Farewell;
 use crate::codec::{Identity, OwnerRecord};
 use crate::conditions::Condition;
-use crate::config::{Bootstrap, ReplicaConfig, Tuning};
+use crate::config::{ReplicaConfig, Tuning};
 use crate::disk_space::Disk;
 use crate::divergence::Divergence;
 use crate::environment::Environment;
@@ -152,7 +152,7 @@ async fn assemble_all(
         let began = tokio::time::Instant::now();
         let cluster = config.cluster.as_ref();
         let asked = cluster.map(|it| watch_members(&core, &open, it, &tuning, &mut tasks));
-        take_part(&core, &services, majority_wait, &mut tasks).await?;
+        take_part(&core, &services, majority_wait).await?;
         if let Some(asked) = asked {
             named::await_first_look(&open.reporter, asked, began, core.is_new).await;
             open.reporter.compare_with_majority().await;
@@ -344,14 +344,12 @@ impl Core {
         )
         .await
         .map_err(|error| StartError::Raft(error.to_string()))?;
-        let bootstrap = config.cluster.as_ref().map(|it| &it.bootstrap);
         let node = Node {
             me: Arc::new(settled.identity.clone()),
             roles: Roles::watch(&raft, tasks),
             raft,
             peers: settled.peers.clone(),
             timer_pause_count: Arc::default(),
-            began_registry: !has_state && !matches!(bootstrap, Some(Bootstrap::Join { .. })),
         };
         tasks.spawn(watch_core(node.clone(), end, Arc::clone(&failure)));
         let own_addr = config.cluster.as_ref().map(|it| it.peer_addr.clone());

@@ -9,7 +9,6 @@ use tokio::task::JoinSet;
 use crate::handlers::leases::LeaseKeeper;
 use crate::leader::router::{NO_LEADER, ReadRoute};
 use crate::leader::tracker::Leadership;
-use crate::rpc::handshake::PROTOCOL_LEASES;
 use crate::rpc::message::LeasesAsk;
 use crate::types::Standing;
 
@@ -79,11 +78,6 @@ async fn forward(route: ReadRoute, mut queue: mpsc::Receiver<Waiting>) {
 
 async fn call(route: &ReadRoute, asks: Vec<(LeaseId, bool)>) -> Result<Vec<Standing>, String> {
     let to = route.leadership.leader().ok_or(NO_LEADER)?;
-    if route.node.peers.protocol(to) < PROTOCOL_LEASES {
-        return Err(format!(
-            "the leader, node {to}, is not connected or runs a version before 0.3.0"
-        ));
-    }
     // The vote is read after the callers came, as `Acknowledgement` requires.
     let vote = route.log_store.promised_vote().as_ref().map(Into::into);
     let request = LeasesAsk { vote, asks };

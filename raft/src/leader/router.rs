@@ -109,7 +109,6 @@ impl ReadRoute {
         let applied = self.node.raft.metrics().borrow_watched().last_applied;
         // The vote is read after the reads of this round began, as `Acknowledgement` requires.
         let vote = self.log_store.promised_vote();
-        let vote = vote.filter(|_| self.node.peers.protocol(to) >= ACKNOWLEDGED_READ_INDEX);
         let request = ReadIndexAsk(vote.as_ref().map(Into::into));
         let call = self.node.peers.call(to, request, READ_INDEX_DURATION_MAX);
         let called = tokio::select! {
@@ -133,9 +132,6 @@ impl ReadRoute {
         }
     }
 }
-
-/// The first protocol version in which a leader knows [`AcknowledgedReadIndex`](crate::rpc::message::Request::AcknowledgedReadIndex).
-const ACKNOWLEDGED_READ_INDEX: u32 = 2;
 
 /// The reason that is given when no leader is known.
 pub(crate) const NO_LEADER: &str = "no leader is known";

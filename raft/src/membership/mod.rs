@@ -10,7 +10,6 @@
 //! Any node accepts requests. It passes them on to the leader until there is an answer.
 
 pub(crate) mod own_address;
-pub(crate) mod rules;
 
 mod distance;
 mod joins;

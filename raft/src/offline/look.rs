@@ -157,27 +157,15 @@ fn whose(record: &OwnerRecord, had_leader: bool) -> String {
     )
 }
 
+/// Takes a name, its entry and its lease.
+type Found<'a> = dyn FnMut(&str, &Entry, Option<LeaseId>) -> Result<(), OfflineError> + 'a;
+
 /// Hands each name that can be read to `found`, also of a data directory that does not start. `damaged` hears of
 /// everything that cannot. Changes nothing.
 ///
 /// # Errors
 /// [`OfflineError`] when nothing can be read, or what `found` returns.
 pub fn dump(
-    data_dir: &Path,
-    found: &mut dyn FnMut(&str, &Entry) -> Result<(), OfflineError>,
-    damaged: &mut dyn FnMut(&str),
-) -> Result<(), OfflineError> {
-    dump_with_leases(data_dir, &mut |name, entry, _| found(name, entry), damaged)
-}
-
-/// Takes a name, its entry and its lease.
-type Found<'a> = dyn FnMut(&str, &Entry, Option<LeaseId>) -> Result<(), OfflineError> + 'a;
-
-/// Does what [`dump`] does, and hands over the lease of each name as well.
-///
-/// # Errors
-/// Those of [`dump`].
-pub fn dump_with_leases(
     data_dir: &Path,
     found: &mut Found<'_>,
     damaged: &mut dyn FnMut(&str),

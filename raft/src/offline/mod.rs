@@ -14,9 +14,9 @@ use std::{fmt, io};
 use hearth_storage::StoreError;
 
 pub(crate) use alone::{last_membership, stand_alone};
-pub use look::{Verified, dump, dump_with_leases, other_members, verify};
+pub use look::{Verified, dump, other_members, verify};
 pub use recover::Recovery;
-pub use restore::{RestoreAs, restore, restore_after, restore_on};
+pub use restore::{RestoreAs, restore, restore_on};
 
 use crate::codec::Identity;
 use crate::types::LogId;

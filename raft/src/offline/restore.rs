@@ -28,23 +28,12 @@ const INTERRUPTED: &str =
 /// Brings the state with this header and these chunks, in their order, into `data_dir`, which is missing or has no
 /// files of Hearth. Whatever else it has, such as the `lost+found` of a volume, is left alone.
 ///
+/// `predecessor` is the id of the cluster that the state is from. The new revisions are above that cluster's even if the
+/// clock of this machine is wrong.
+///
 /// # Errors
 /// [`OfflineError`]: a data directory with files of Hearth is left alone; one that had none has none again.
 pub fn restore(
-    data_dir: &Path,
-    who: RestoreAs,
-    header: &[u8],
-    chunks: &mut dyn Iterator<Item = Result<Vec<u8>, OfflineError>>,
-) -> Result<NewCluster, OfflineError> {
-    restore_after(0, data_dir, who, header, chunks)
-}
-
-/// Does what [`restore`] does with a snapshot of the cluster with the id `predecessor`. The new revisions are above that
-/// cluster's even if the clock of this machine is wrong.
-///
-/// # Errors
-/// Those of [`restore`].
-pub fn restore_after(
     predecessor: u128,
     data_dir: &Path,
     who: RestoreAs,

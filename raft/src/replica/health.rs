@@ -10,7 +10,6 @@ use tokio::sync::watch;
 use super::Replica;
 use crate::error::AskMemberError;
 use crate::handlers::questions::check_len;
-use crate::rpc::handshake::PROTOCOL_LEASES;
 use crate::rpc::message::Question;
 
 impl Replica {
@@ -37,11 +36,6 @@ impl Replica {
             return Err(failed("this node was shut down"));
         };
         let timeout = peers.reach(node_id, timeout).await;
-        match peers.protocol(node_id) {
-            0 => return Err(failed("there is no connection to it")),
-            1..PROTOCOL_LEASES => return Err(unable("runs a version before 0.3.0")),
-            _ => {}
-        }
         let question = Question(ByteBuf::from(question));
         match peers.call(node_id, question, timeout).await {
             Ok(Some(answer)) => Ok(answer.into_vec()),

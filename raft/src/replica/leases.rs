@@ -4,62 +4,18 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use hearth_storage::{Command, Entry, Lease, LeaseCommand, LeaseId, StoreError, TOKEN_RULES, Term};
+use hearth_storage::{Entry, Lease, LeaseId, StoreError};
 
-use super::{Replica, not_proposed};
-use crate::cluster_id::{clock, has_predecessor, revision_base};
-use crate::error::{ReadError, WriteError};
-use crate::membership::rules::offer_tokens;
+use super::Replica;
+use crate::cluster_id::{has_predecessor, revision_base};
+use crate::error::ReadError;
 use crate::time::Backoff;
 use crate::types::Standing;
 
 /// The first and the longest pause before the leader is asked again. A change of leader ends the pause.
 const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(200));
 
-/// Returns true if a command must pass [`Replica::fit_to_rules`].
-pub(super) fn depends_on_rules(command: &Command) -> bool {
-    let is_of_lease = |term: &Term| matches!(term, Term::Lease(_) | Term::Token { .. });
-    match command {
-        Command::Edit(edit) => edit.terms.iter().any(is_of_lease),
-        other => matches!(other, Command::Lease(_)),
-    }
-}
-
 impl Replica {
-    /// Gives a command about a lease the newest form that the members can apply. Leases must go on during an upgrade.
-    pub(super) async fn fit_to_rules(
-        &self,
-        command: &mut Command,
-        deadline: Instant,
-    ) -> Result<(), WriteError> {
-        let has_tokens = || Ok(self.rules().map_err(not_proposed)? >= TOKEN_RULES);
-        let node = self
-            .shared
-            .storage()
-            .map_err(not_proposed)?
-            .reporter
-            .node
-            .clone();
-        // A full disk takes nothing but removals.
-        if !has_tokens()? && !command.is_removal() {
-            offer_tokens(&node, &self.shared.services.writer, deadline.into()).await?;
-        }
-        match command {
-            Command::Edit(edit) => {
-                edit.terms.retain(|it| !matches!(it, Term::Token { .. }));
-                edit.terms.extend(has_tokens()?.then(|| Term::Token {
-                    clock: clock() * 1000,
-                    revision_base: revision_base(node.me.cluster_id),
-                }));
-            }
-            Command::Lease(LeaseCommand::RevokeIfUnchanged { id, .. }) if !has_tokens()? => {
-                *command = Command::Lease(LeaseCommand::Revoke { id: *id });
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
     /// Returns a lease in this node's own copy. Call [`Self::read_barrier`] first for a linearizable answer. Reads all
     /// of its names, and blocks on the disk.
     ///
@@ -170,7 +126,6 @@ impl Replica {
         let deadline = tokio::time::Instant::from(deadline);
         let services = &self.shared.services;
         let is_known = || services.counters.deadlines.lock().has(id);
-        // A leader of an earlier version cannot be asked, and has no leases.
         let barrier = || self.read_barrier(deadline - tokio::time::Instant::now());
         if !is_known() {
             barrier().await?;

@@ -8,7 +8,6 @@ use crate::report::Survey;
 use crate::rpc::LinkState;
 use crate::status::{ClusterError, NodeReport};
 
-#[doc(hidden)]
 impl Replica {
     /// Returns the conditions of this node. Cheap, and never waits for the disk.
     pub fn conditions(&self) -> Conditions {

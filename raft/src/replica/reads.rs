@@ -136,7 +136,6 @@ impl Replica {
     ///
     /// # Errors
     /// Those of [`Self::events_of`].
-    #[doc(hidden)]
     pub fn removed_at(
         &self,
         revisions: RangeInclusive<Revision>,

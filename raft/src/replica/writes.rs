@@ -4,21 +4,30 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use hearth_storage::{
-    Answer, Command, Entry, LeaseCommand, LeaseLimit, Query, Refusal, Reply, StoreError,
+    Answer, Command, Entry, ORDER_RULES, Query, RULES, Refusal, Reply, StoreError, Term,
 };
 
 use super::{Replica, not_proposed};
+use crate::cluster_id::{clock, revision_base};
 use crate::error::WriteError;
-use crate::membership::rules::{self, Feature};
 use crate::store::receipts::Receipt;
 use crate::write::Placed;
+
+/// Returns the rules that must be in force before a command is proposed. A nearly full disk admits only removals, and so
+/// no newer rules. Removals therefore need only what their meaning depends on.
+fn rules_for(command: &Command) -> u32 {
+    match command {
+        Command::RemoveListed { .. } => ORDER_RULES,
+        _ if command.is_removal() => 0,
+        _ => RULES,
+    }
+}
 
 impl Replica {
     /// As [`Self::write`], with the revision of the command.
     ///
     /// # Errors
     /// [`WriteError`].
-    #[doc(hidden)]
     pub async fn write_placed(
         &self,
         command: Command,
@@ -31,7 +40,6 @@ impl Replica {
     }
 
     /// As [`Self::write_all`], with the revisions of the commands.
-    #[doc(hidden)]
     pub async fn write_all_placed(
         &self,
         commands: Vec<Command>,
@@ -92,61 +100,37 @@ impl Replica {
         }))
     }
 
-    /// Ensures that commands which need `feature` can be proposed.
-    ///
-    /// New rules cannot be taken back, so a command that would change nothing does not bring them in. If `alone`, the
-    /// only command to be written, is such a one, its reply is returned, as that of a linearizable read.
-    pub(super) async fn allow(
+    /// Waits until the rules that `command` needs are in force, and gives a registration with a lease the bounds of its token.
+    pub(super) async fn prepare(
         &self,
-        feature: Feature,
-        alone: Option<&Command>,
+        command: &mut Command,
         deadline: Instant,
-    ) -> Result<Option<Reply>, WriteError> {
-        if self.rules().map_err(not_proposed)? >= feature.rules {
-            return Ok(None);
+    ) -> Result<(), WriteError> {
+        if self.rules().map_err(not_proposed)? < rules_for(command) {
+            let written = Box::pin(self.shared.services.use_rules(deadline.into())).await;
+            written.map_err(|error| match error {
+                // The command itself was not sent.
+                WriteError::Unknown(reason) => WriteError::NoQuorum(reason),
+                error => error,
+            })?;
         }
-        // A member that has just joined counts, too.
-        let timeout = tokio::time::Instant::from(deadline) - tokio::time::Instant::now();
-        self.read_barrier(timeout).await.map_err(not_proposed)?;
-        // The barrier may have brought them.
-        if self.rules().map_err(not_proposed)? < feature.rules {
-            if let Some(command) = alone
-                && let Some(reply) = self.reply_without_effect(command).map_err(not_proposed)?
-            {
-                return Ok(Some(reply));
-            }
-            let open = self.shared.storage().map_err(not_proposed)?;
-            let node = open.reporter.node.clone();
-            drop(open);
-            let writer = &self.shared.services.writer;
-            rules::allow(feature, &node, writer, deadline.into()).await?;
+        if let Command::Edit(edit) = command
+            && edit.lease().is_some()
+        {
+            let cluster_id = self
+                .shared
+                .storage()
+                .map_err(not_proposed)?
+                .reporter
+                .node
+                .me
+                .cluster_id;
+            edit.terms.push(Term::Token {
+                clock: clock() * 1000,
+                revision_base: revision_base(cluster_id),
+            });
         }
-        Ok(None)
-    }
-
-    /// Returns the reply if a command changes nothing in a state without its rules, which has no lease and no mark.
-    fn reply_without_effect(&self, command: &Command) -> Result<Option<Reply>, StoreError> {
-        let refused = |refusal| Some(Reply::Refused(refusal));
-        Ok(match command {
-            Command::Edit(edit) if edit.lease().is_some() => refused(Refusal::UnknownLease),
-            Command::Edit(edit) => {
-                edit.reply_without_effect(self.entry(edit.name.clone())?.as_ref())
-            }
-            Command::Lease(
-                LeaseCommand::Revoke { .. } | LeaseCommand::RevokeIfUnchanged { .. },
-            ) => refused(Refusal::UnknownLease),
-            Command::Lease(LeaseCommand::Grant { count_max: 0, .. }) => {
-                refused(Refusal::LeaseLimit(LeaseLimit::Count(0)))
-            }
-            Command::Lease(LeaseCommand::Grant {
-                client_count_max: 0,
-                ..
-            }) => refused(Refusal::LeaseLimit(LeaseLimit::ClientCount(0))),
-            Command::MarkHealth(marks) if marks.iter().all(|(_, mark)| mark.is_none()) => {
-                Some(Reply::Done)
-            }
-            _ => None,
-        })
+        Ok(())
     }
 
     fn entry(&self, name: String) -> Result<Option<Entry>, StoreError> {

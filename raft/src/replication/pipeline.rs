@@ -24,7 +24,7 @@ use crate::rpc::message::AppendAsk;
 use crate::types::{APPEND_DURATION_MAX, LogEntry, LogId, TypeConfig};
 use crate::window::{Sent, Window};
 
-/// The appends in flight: half of the requests that a member answers at once, also in earlier releases.
+/// The appends in flight: half of the requests that a member answers at once.
 const COUNT_MAX: usize = 128;
 
 /// The number of them that are sent without a pause.

@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Held<'a> {
     pub(crate) node_id: u64,
-    /// The version of the program and of the peer protocol. Nodes with different ones may hold different
-    /// states.
-    pub(crate) program: (&'a str, u32),
+    /// The version of the program. Nodes with different ones may hold different states.
+    pub(crate) program: &'a str,
     /// Index of the last applied log entry.
     pub(crate) index: u64,
     /// Hash of the state at that index.
@@ -19,7 +18,7 @@ pub(crate) struct Held<'a> {
 /// Returns a sentence for each index at which nodes with the same program hold different states.
 pub(crate) fn divergences<'a>(held: impl IntoIterator<Item = Held<'a>>) -> Vec<String> {
     type Holders<'a> = BTreeMap<&'a str, Vec<u64>>;
-    let mut by_index: BTreeMap<(u64, (&str, u32)), Holders<'_>> = BTreeMap::new();
+    let mut by_index: BTreeMap<(u64, &str), Holders<'_>> = BTreeMap::new();
     for held in held {
         let holders = by_index.entry((held.index, held.program)).or_default();
         holders.entry(held.hash).or_default().push(held.node_id);
@@ -53,7 +52,7 @@ mod tests {
     fn held(node_id: u64, index: u64, hash: &str) -> Held<'_> {
         Held {
             node_id,
-            program: ("1.0", 3),
+            program: "1.0",
             index,
             hash,
         }
@@ -77,7 +76,7 @@ mod tests {
             vec![
                 held(1, 10, "aa"),
                 Held {
-                    program: ("1.0", 2),
+                    program: "0.9",
                     ..held(2, 10, "bb")
                 },
             ],

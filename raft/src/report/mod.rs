@@ -26,7 +26,6 @@ use crate::node::Node;
 use crate::replication::reversions::Reversions;
 use crate::report::hashes::{Held, divergences};
 use crate::rpc::CallError;
-use crate::rpc::handshake::PROTOCOL;
 use crate::rpc::message::{Level, Report};
 use crate::status::{ClusterStatus, MemberInfo, MemberStatus, NodeReport, Role};
 use crate::store::snapshot;
@@ -202,13 +201,9 @@ impl Reporter {
         });
         let alarms = divergences(reports.iter().filter_map(|(member, report)| {
             let report = report.as_ref().ok()?;
-            let protocol = match member.id {
-                id if id == self.node.id() => PROTOCOL,
-                id => self.node.peers.protocol(id),
-            };
             Some(Held {
                 node_id: member.id,
-                program: (&report.version, protocol),
+                program: &report.version,
                 index: report.last_applied,
                 hash: &report.state_hash,
             })

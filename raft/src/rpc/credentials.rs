@@ -29,8 +29,6 @@ pub(crate) struct Peer {
     pub(crate) node_id: Option<u64>,
     /// The incarnation of its data directory.
     pub(crate) incarnation: u128,
-    /// The protocol version of the connection, which both sides speak.
-    pub(crate) protocol: u32,
     /// The key that both sides proved.
     pub(super) key: Key,
 }
@@ -42,7 +40,6 @@ impl fmt::Debug for Peer {
             .field("cluster_id", &self.cluster_id)
             .field("node_id", &self.node_id)
             .field("incarnation", &self.incarnation)
-            .field("protocol", &self.protocol)
             .finish_non_exhaustive()
     }
 }
@@ -54,8 +51,6 @@ pub(crate) type Admission = dyn Fn(u64, u128) -> Result<(), Refusal> + Send + Sy
 #[derive(Clone)]
 pub(crate) struct Credentials {
     shared: Arc<Shared>,
-    /// The key to prove in place of the first one.
-    other_key: Option<Key>,
 }
 
 struct Shared {
@@ -84,16 +79,7 @@ impl Credentials {
                 keys,
                 admission,
             }),
-            other_key: None,
         }
-    }
-
-    /// Returns these credentials with the key for nodes that refuse the first one, if there is such a key.
-    pub(super) fn with_fallback(&self) -> Option<Self> {
-        Some(Self {
-            shared: Arc::clone(&self.shared),
-            other_key: Some(self.shared.keys.fallback()?),
-        })
     }
 
     /// Returns the credentials of a node with the same keys and the same name of its cluster, that belongs to none yet.
@@ -129,9 +115,7 @@ impl Credentials {
 
     /// Returns the key to prove; the empty key if there is none.
     pub(super) fn key(&self) -> Key {
-        let keys = self.shared.keys.all();
-        let key = self.other_key.as_ref().or(keys.first());
-        key.cloned().unwrap_or_default()
+        self.shared.keys.all().first().cloned().unwrap_or_default()
     }
 
     /// Returns the accepted key that `fits`.

@@ -1,6 +1,6 @@
 //! Frames: one message on a connection between nodes.
 //!
-//! Up to the proofs of the handshake, and on every connection of protocol version 1 or 2, a frame is clear:
+//! Up to the proofs of the handshake, a frame is clear:
 //!
 //! ```text
 //! 0   magic            4 bytes   "HRTH"
@@ -13,7 +13,7 @@
 //! 24  body                       see [`super::message`] and [`super::handshake`]
 //! ```
 //!
-//! From protocol version 3 on, every frame after the proofs is signed (see [`super::seal`] for the keys and
+//! Every frame after the proofs is signed (see [`super::seal`] for the keys and
 //! numbers):
 //!
 //! ```text

@@ -25,8 +25,7 @@
 //! **Disclosure.** Before both proofs, a node reveals its protocol versions and a nonce, and nothing else:
 //! neither its identity, nor its cluster, nor the reason why it ends the handshake. A `Refusal` in a clear
 //! frame is a text that anyone could have sent: it is logged, and the client tries again. A `Refusal` in a
-//! signed frame has a code. Nodes of earlier versions are served by [`super::clear_handshake`], which defines
-//! what they learn.
+//! signed frame has a code.
 //!
 //! The hello of every version begins with the protocol versions and a text. The rest of it is read only if
 //! there is a common version, and may be longer than this program reads.
@@ -38,7 +37,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
-use super::clear_handshake;
 use super::credentials::{Credentials, LocalNode, Peer};
 use super::frame::{Frame, Kind, Message};
 use super::refusal::{Refusal, RefusalCode, escaped};
@@ -46,46 +44,24 @@ use super::seal::{Opener, Sealer, Seals, Side, mac_of};
 use crate::codec;
 use crate::config::Key;
 
-/// The newest protocol version that this program speaks.
-///
-/// | version | adds |
-/// |---|---|
-/// | 1 | everything else |
-/// | 2 | `Request::AcknowledgedReadIndex` |
-/// | 3 | hellos without an identity, signed frames, refusals with a code; rules 2 of the registry |
-/// | 4 | rules 3 of the registry |
-/// | 5 | rules 4 of the registry |
-/// | 6 | rules 5 of the registry; `Request::Leases`, `Request::Question` |
-/// | 7 | rules 6 of the registry |
-/// | 8 | `Request::Conditions` |
-pub(crate) const PROTOCOL: u32 = 8;
-
-/// The first protocol version in which a report has conditions.
-pub(crate) const PROTOCOL_CONDITIONS: u32 = 8;
-
-/// The first protocol version with leases, health marks and questions.
-pub(crate) const PROTOCOL_LEASES: u32 = 6;
-
-/// The oldest protocol version that this program speaks.
-pub(crate) const PROTOCOL_MIN: u32 = 1;
-
-/// The first protocol version that uses the handshake of this module.
-pub(super) const PROTOCOL_SIGNED: u32 = 3;
+/// The protocol version of this release and of the last one. A node speaks those two, so when a feature needs 9, put all
+/// that is for 8 into one file, and delete that a release later.
+const PROTOCOL: u32 = 8;
 
 /// Limit on the length in bytes of a message before the peer is authenticated.
 const MESSAGE_LEN_MAX: usize = 4096;
 
-pub(super) const NONCE_LEN: usize = 32;
+const NONCE_LEN: usize = 32;
 const CALLER: &[u8] = b"hearth peer 3: caller";
 const CALLED: &[u8] = b"hearth peer 3: called";
 
 /// The beginning of a hello, in all versions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Versions {
+struct Versions {
     /// The lowest and the highest protocol version that the sender speaks.
-    pub(super) protocol: (u32, u32),
-    /// The version of the program; empty since protocol version 3.
-    pub(super) program: String,
+    protocol: (u32, u32),
+    /// Always empty.
+    program: String,
 }
 
 /// The first message of each side.
@@ -99,7 +75,7 @@ impl Hello {
     fn new() -> Self {
         Self {
             versions: Versions {
-                protocol: (PROTOCOL_SIGNED, PROTOCOL),
+                protocol: (PROTOCOL, PROTOCOL),
                 program: String::new(),
             },
             nonce: rand::random(),
@@ -111,19 +87,19 @@ impl Hello {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Introduction {
     /// The version of the program, for operators.
-    pub(super) program: String,
-    pub(super) cluster_name: String,
-    pub(super) cluster_id: Option<u128>,
-    pub(super) node_id: Option<u64>,
-    pub(super) incarnation: u128,
+    program: String,
+    cluster_name: String,
+    cluster_id: Option<u128>,
+    node_id: Option<u64>,
+    incarnation: u128,
     /// The id of the node that the client wants to reach, if it matters.
-    pub(super) wanted: Option<u64>,
+    wanted: Option<u64>,
     /// The reason why the server refuses the client, if it does.
-    pub(super) refusal: Option<Refusal>,
+    refusal: Option<Refusal>,
     /// True if the client leads a cluster with a majority, and calls one of its members. It is sent as one more byte, 1,
-    /// which earlier versions neither send nor read.
+    /// and left out otherwise.
     #[serde(skip)]
-    pub(super) leads: bool,
+    leads: bool,
 }
 
 impl Introduction {
@@ -193,12 +169,11 @@ impl Introduction {
         Ok(())
     }
 
-    fn peer(&self, protocol: u32, key: &Key) -> Peer {
+    fn peer(&self, key: &Key) -> Peer {
         Peer {
             cluster_id: self.cluster_id,
             node_id: self.node_id,
             incarnation: self.incarnation,
-            protocol,
             key: key.clone(),
         }
     }
@@ -230,19 +205,16 @@ pub(crate) enum HandshakeError {
         /// The peer's text, if it sent one; escaped and cut.
         said: Option<String>,
     },
-    /// The peer does not accept a hello of this version. It may be an older node, or claim to be one.
-    #[error("the peer does not speak protocol version {PROTOCOL_SIGNED}")]
-    Older,
     /// The connection broke, or the data that arrived is invalid.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-pub(super) const KEYS_DIFFER: &str =
+const KEYS_DIFFER: &str =
     "the cluster keys differ (--cluster-key-file): all nodes need the same one, or none";
 
-pub(super) const NO_COMMON_VERSION: &str =
-    "no common protocol version: one node is much older than the other; upgrade one step at a time";
+const NO_COMMON_VERSION: &str = "no common protocol version: one node is much older than the other. Upgrade one release at a time, a \
+    node before 0.8.0 to 0.8.0 first, or stop all nodes and upgrade them together";
 
 const REFUSED_UNPROVED: &str = "the peer refuses this node without a proof of the cluster key: the \
                                 keys differ (--cluster-key-file), or it is not a node of this \
@@ -251,8 +223,7 @@ const REFUSED_UNPROVED: &str = "the peer refuses this node without a proof of th
 /// Performs the handshake as the client, and returns the authenticated peer when both sides agree.
 ///
 /// # Errors
-/// [`HandshakeError`]. After [`HandshakeError::Older`] the client may use [`super::clear_handshake`] on another
-/// connection.
+/// [`HandshakeError`].
 pub(crate) async fn call<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     credentials: &Credentials,
@@ -260,10 +231,11 @@ pub(crate) async fn call<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<Greeted, HandshakeError> {
     let ours = send_hello(stream, &Hello::new()).await?;
     let theirs = match receive(stream).await? {
-        Received::Refusal(_) => return Err(HandshakeError::Older),
+        // A server refuses a hello for no other reason.
+        Received::Refusal(_) => return Err(unproved(NO_COMMON_VERSION)),
         received => received.body(Kind::Hello)?,
     };
-    let protocol = common_version(&read_versions(&theirs)?)?;
+    check_versions(&read_versions(&theirs)?)?;
     let key = credentials.key();
     let proof = mac_of(&key, &[CALLER, &ours, &theirs]);
     send(stream, Kind::Proof, &proof.finalize().into_bytes()).await?;
@@ -279,7 +251,7 @@ pub(crate) async fn call<S: AsyncRead + AsyncWrite + Unpin>(
     introduce(stream, &mut seals.sealer, &ours).await?;
     let theirs = receive_signed(stream, &mut seals.opener).await?;
     let theirs = Introduction::read(&theirs)?;
-    let peer = theirs.peer(protocol, &key);
+    let peer = theirs.peer(&key);
     let agreed = ours.compare(&theirs);
     if let (Ok(()), Some(refusal)) = (&agreed, theirs.refusal) {
         return Err(HandshakeError::RefusedByPeer(refusal));
@@ -315,14 +287,9 @@ pub(crate) async fn answer_if<S: AsyncRead + AsyncWrite + Unpin>(
     has_room: impl FnOnce(&Peer, bool) -> Result<(), Refusal>,
 ) -> Result<Greeted, HandshakeError> {
     let theirs = receive(stream).await?.body(Kind::Hello)?;
-    let versions = read_versions(&theirs)?;
-    if versions.protocol.0 < PROTOCOL_SIGNED {
-        return clear_handshake::answer(stream, credentials, &theirs).await;
+    if let Err(error) = check_versions(&read_versions(&theirs)?) {
+        return Err(refuse(stream, error).await);
     }
-    let protocol = match common_version(&versions) {
-        Ok(protocol) => protocol,
-        Err(error) => return Err(refuse(stream, error).await),
-    };
     let ours = send_hello(stream, &Hello::new()).await?;
     let their_proof = receive(stream).await?.body(Kind::Proof)?;
     let fits = |key: &Key| {
@@ -339,7 +306,7 @@ pub(crate) async fn answer_if<S: AsyncRead + AsyncWrite + Unpin>(
     let theirs = receive_signed(stream, &mut seals.opener).await?;
     let theirs = Introduction::read(&theirs)?;
     let mut ours = Introduction::new(credentials.local(), None);
-    let peer = theirs.peer(protocol, &key);
+    let peer = theirs.peer(&key);
     let verdict = theirs
         .compare(&ours)
         .and_then(|()| credentials.admit(&peer))
@@ -394,21 +361,21 @@ async fn receive_signed<S: AsyncRead + Unpin>(
     Ok(opener.body(stream, head).await?)
 }
 
-/// Returns the highest protocol version that both sides speak.
-fn common_version(theirs: &Versions) -> Result<u32, HandshakeError> {
+/// Checks that the peer speaks this program's protocol version. Its lowest one may be far older: 0.8.0 offers 3 to 8.
+fn check_versions(theirs: &Versions) -> Result<(), HandshakeError> {
     let (min, max) = theirs.protocol;
-    if min > PROTOCOL || max < PROTOCOL_SIGNED {
-        return Err(unproved(NO_COMMON_VERSION));
+    match (min..=max).contains(&PROTOCOL) {
+        true => Ok(()),
+        false => Err(unproved(NO_COMMON_VERSION)),
     }
-    Ok(max.min(PROTOCOL))
 }
 
-pub(super) fn read_versions(hello: &[u8]) -> io::Result<Versions> {
+fn read_versions(hello: &[u8]) -> io::Result<Versions> {
     decode("the hello of a node", hello)
 }
 
 /// Decodes a value from the beginning of `bytes`.
-pub(super) fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> io::Result<T> {
+fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> io::Result<T> {
     codec::decode_beginning(what, bytes).map_err(io::Error::from)
 }
 
@@ -417,34 +384,27 @@ pub(super) fn unproved(why: &'static str) -> HandshakeError {
 }
 
 /// Tells a peer that has not proved the key that this side ends the handshake. Returns `error`.
-pub(super) async fn refuse<S: AsyncWrite + Unpin>(
-    stream: &mut S,
-    error: HandshakeError,
-) -> HandshakeError {
+async fn refuse<S: AsyncWrite + Unpin>(stream: &mut S, error: HandshakeError) -> HandshakeError {
     // The connection fails whether or not this arrives.
     let _ = send(stream, Kind::Refusal, error.to_string().as_bytes()).await;
     error
 }
 
 /// Sends a clear frame.
-pub(super) async fn send<S: AsyncWrite + Unpin>(
-    stream: &mut S,
-    kind: Kind,
-    body: &[u8],
-) -> io::Result<()> {
+async fn send<S: AsyncWrite + Unpin>(stream: &mut S, kind: Kind, body: &[u8]) -> io::Result<()> {
     let message = Message::new(kind, 0, body.len(), |out| out.extend_from_slice(body))?;
     send_signed(stream, &mut Sealer::Clear, message).await
 }
 
 /// A clear frame of the handshake.
-pub(super) enum Received {
+enum Received {
     Refusal(String),
     Other(Frame),
 }
 
 impl Received {
     /// Returns the body of a frame that must be of kind `wanted`.
-    pub(super) fn body(self, wanted: Kind) -> Result<Vec<u8>, HandshakeError> {
+    fn body(self, wanted: Kind) -> Result<Vec<u8>, HandshakeError> {
         match self {
             Self::Other(frame) if frame.kind == wanted => Ok(frame.body),
             Self::Other(frame) => Err(unexpected(frame.kind, wanted).into()),
@@ -457,9 +417,7 @@ impl Received {
 }
 
 /// Receives a clear frame.
-pub(super) async fn receive<S: AsyncRead + Unpin>(
-    stream: &mut S,
-) -> Result<Received, HandshakeError> {
+async fn receive<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Received, HandshakeError> {
     let frame = receive_signed(stream, &mut Opener::Clear).await?;
     Ok(match frame.kind {
         Kind::Refusal => Received::Refusal(String::from_utf8_lossy(&frame.body).into_owned()),

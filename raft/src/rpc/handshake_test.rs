@@ -72,7 +72,6 @@ async fn two_members_know_each_other_afterwards() {
     let (caller, called) = shake(&one, Some(2), &two).await;
     let (caller, called) = (caller.unwrap(), called.unwrap());
     assert_eq!(caller.peer.node_id, Some(2));
-    assert_eq!(caller.peer.protocol, PROTOCOL);
     assert_eq!(called.peer.incarnation, 101);
     // The frames of one side can be opened by the other side.
     let (mut here, mut there) = (caller.seals, called.seals);
@@ -205,34 +204,42 @@ async fn a_node_without_a_cluster_is_let_in_by_the_key_alone() {
 }
 
 #[tokio::test]
-async fn versions_that_share_nothing_are_refused() {
+async fn versions_that_share_nothing_are_refused_with_the_way_out() {
     let two = credentials(node(2));
-    let (mut here, mut there) = tokio::io::duplex(1 << 16);
-    let versions = Versions {
-        protocol: (PROTOCOL + 1, PROTOCOL + 3),
-        program: String::new(),
-    };
-    // The rest of a later version's hello may be anything.
-    let mut later = Vec::new();
-    codec::encode_message(&versions, &mut later);
-    later.extend_from_slice(&[0xff; 100]);
-    let (_, called) = tokio::join!(
-        send(&mut here, Kind::Hello, &later),
-        answer(&mut there, &two)
-    );
-    assert!(text(called).contains("upgrade"));
-    let Ok(Received::Refusal(refusal)) = receive(&mut here).await else {
-        panic!("it is not told")
-    };
-    assert!(refusal.contains("no common protocol"), "{refusal}");
+    // Those of 0.1.0, of 0.6.0, and of a much later release.
+    for protocol in [(1, 2), (3, 7), (PROTOCOL + 1, PROTOCOL + 3)] {
+        let (mut here, mut there) = tokio::io::duplex(1 << 16);
+        let program = String::new();
+        // The rest of another version's hello may be anything.
+        let mut hello = Vec::new();
+        codec::encode_message(&Versions { protocol, program }, &mut hello);
+        hello.extend_from_slice(&[0xff; 100]);
+        let (_, called) = tokio::join!(
+            send(&mut here, Kind::Hello, &hello),
+            answer(&mut there, &two)
+        );
+        assert!(text(called).contains("to 0.8.0 first"));
+        let Ok(Received::Refusal(refusal)) = receive(&mut here).await else {
+            panic!("it is not told")
+        };
+        assert!(refusal.contains("to 0.8.0 first"), "{refusal}");
+    }
 }
 
 #[tokio::test]
-async fn a_later_hello_may_say_more() {
+async fn a_node_whose_hello_is_refused_names_the_way_out() {
+    let one = credentials(node(1));
+    let (mut here, mut there) = tokio::io::duplex(1 << 16);
+    send(&mut there, Kind::Refusal, b"any text").await.unwrap();
+    assert!(text(call(&mut here, &one, Some(2)).await).contains("to 0.8.0 first"));
+}
+
+#[tokio::test]
+async fn a_hello_may_offer_more_versions_and_say_more() {
     let two = credentials(node(2));
     let (mut here, mut there) = tokio::io::duplex(1 << 16);
     let mut hello = Hello::new();
-    hello.versions.protocol = (PROTOCOL, PROTOCOL + 1);
+    hello.versions.protocol = (3, PROTOCOL + 1);
     let mut ours = Vec::new();
     codec::encode_message(&hello, &mut ours);
     ours.extend_from_slice(b"something new");
@@ -255,7 +262,7 @@ async fn a_later_hello_may_say_more() {
     };
     let (_here, called) = tokio::join!(caller, answer(&mut there, &two));
     let peer = called.unwrap().peer;
-    assert_eq!((peer.node_id, peer.protocol), (Some(1), PROTOCOL));
+    assert_eq!(peer.node_id, Some(1));
 }
 
 #[test]
@@ -269,7 +276,6 @@ fn only_a_node_of_the_same_cluster_is_a_member() {
         cluster_id,
         node_id,
         incarnation: 101,
-        protocol: PROTOCOL,
         key: Key::default(),
     };
     assert!(ours(Some(7)).is_member(&theirs(Some(7), Some(1))));

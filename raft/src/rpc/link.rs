@@ -10,7 +10,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,7 +19,6 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-use super::clear_handshake;
 use super::congestion::{self, Congestion};
 use super::credentials::Credentials;
 use super::frame::{self, BODY_LEN_MAX, Kind, Message};
@@ -92,8 +91,6 @@ pub(crate) struct Link {
     queue: mpsc::Sender<Outgoing>,
     next_id: AtomicU64,
     state: watch::Receiver<LinkState>,
-    /// The protocol version of the last connection; 0 if there was none.
-    protocol: Arc<AtomicU32>,
     hurry: Arc<Notify>,
     /// Ends the present connection.
     reset: Arc<Notify>,
@@ -133,7 +130,6 @@ impl Link {
         let (state_sender, state) = watch::channel(LinkState::Connecting);
         let hurry = Arc::new(Notify::new());
         let reset = Arc::new(Notify::new());
-        let protocol = Arc::<AtomicU32>::default();
         let pending = Arc::default();
         let attempts = Attempts {
             backoff: Backoff::new(timing.retry),
@@ -152,7 +148,6 @@ impl Link {
             timing,
             waiting,
             state: state_sender,
-            protocol: Arc::clone(&protocol),
             hurry: Arc::clone(&hurry),
             reset: Arc::clone(&reset),
             pending: Arc::clone(&pending),
@@ -164,7 +159,6 @@ impl Link {
             queue,
             next_id: AtomicU64::new(1),
             state,
-            protocol,
             hurry,
             reset,
             pending,
@@ -174,11 +168,6 @@ impl Link {
 
     pub(crate) fn addr(&self) -> &str {
         &self.addr
-    }
-
-    /// Returns the protocol version that the member spoke on its last connection; 0 if there was none.
-    pub(crate) fn protocol(&self) -> u32 {
-        self.protocol.load(Ordering::Acquire)
     }
 
     pub(crate) fn state(&self) -> watch::Receiver<LinkState> {
@@ -298,7 +287,6 @@ struct Runner {
     timing: Timing,
     waiting: mpsc::Receiver<Outgoing>,
     state: watch::Sender<LinkState>,
-    protocol: Arc<AtomicU32>,
     hurry: Arc<Notify>,
     reset: Arc<Notify>,
     pending: Arc<Mutex<Pending>>,
@@ -548,11 +536,9 @@ impl Runner {
         let (to, addr) = (self.to, self.addr.clone());
         let sockets = Arc::clone(&self.sockets);
         let (credentials, timing) = (self.credentials.clone(), self.timing.clone());
-        let protocol = Arc::clone(&self.protocol);
         let connected = async move {
             let (stream, greeted) =
                 connect_to_member(&*sockets, &addr, &credentials, to, &timing).await?;
-            protocol.store(greeted.peer.protocol, Ordering::Release);
             Ok((stream, greeted.seals))
         };
         self.refuse_until(connected).await
@@ -732,33 +718,8 @@ async fn connect(
     wanted: Option<u64>,
     timing: &Timing,
 ) -> Result<(Connection, Greeted), HandshakeError> {
-    let connected = connect_once(sockets, addr, credentials, wanted, timing).await;
-    if matches!(connected, Err(HandshakeError::Unproved { .. }))
-        && let Some(other) = credentials.with_fallback()
-    {
-        return connect_once(sockets, addr, &other, wanted, timing).await;
-    }
-    connected
-}
-
-/// Proves one key. Falls back to the handshake of protocol versions 1 and 2 for an older peer.
-async fn connect_once(
-    sockets: &dyn Sockets,
-    addr: &str,
-    credentials: &Credentials,
-    wanted: Option<u64>,
-    timing: &Timing,
-) -> Result<(Connection, Greeted), HandshakeError> {
     let mut stream = sockets.connect_within(addr, timing.connect).await?;
-    match in_time(timing, handshake::call(&mut stream, credentials, wanted)).await {
-        Err(HandshakeError::Older) => {}
-        result => return result.map(|greeted| (stream, greeted)),
-    }
-    let mut stream = sockets.connect_within(addr, timing.connect).await?;
-    in_time(timing, clear_handshake::probe(&mut stream, credentials)).await?;
-    let mut stream = sockets.connect_within(addr, timing.connect).await?;
-    let called = clear_handshake::call(&mut stream, credentials, wanted);
-    let greeted = in_time(timing, called).await?;
+    let greeted = in_time(timing, handshake::call(&mut stream, credentials, wanted)).await?;
     Ok((stream, greeted))
 }
 

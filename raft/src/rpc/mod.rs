@@ -24,7 +24,6 @@ pub(crate) mod socket;
 #[path = "net_test.rs"]
 pub(crate) mod net;
 
-mod clear_handshake;
 pub(crate) mod congestion;
 mod outbox;
 mod read_timeout;
@@ -368,12 +367,6 @@ impl Peers {
             }
             Err(error) => Err(error.to_string()),
         }
-    }
-
-    /// Returns the protocol version that member `to` spoke on its last connection; 0 if there was none. A
-    /// message that a peer's version does not have must not be sent: the peer would end the connection.
-    pub(crate) fn protocol(&self, to: u64) -> u32 {
-        self.link(to).map_or(0, |link| link.protocol())
     }
 
     /// Returns a watch on the state of the link to `to`; `None` if there is no such member.

@@ -92,7 +92,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::super::frame::Kind;
-    use super::super::seal::Seals;
     use super::*;
 
     /// Accepts the configured number of bytes at each write, and counts the writes.
@@ -140,7 +139,7 @@ mod tests {
 
     /// Returns the bytes of clear frames with these bodies.
     fn frames(bodies: &[Vec<u8>]) -> Vec<u8> {
-        let mut sealer = Seals::clear().sealer;
+        let mut sealer = Sealer::Clear;
         let frames = bodies.iter().map(|body| sealer.seal(message(body)));
         frames.flat_map(|frame| frame.as_slice().to_vec()).collect()
     }
@@ -150,7 +149,7 @@ mod tests {
             takes,
             ..Sink::default()
         };
-        let mut out = Outbox::new(Seals::clear().sealer);
+        let mut out = Outbox::new(Sealer::Clear);
         for body in bodies {
             out.push(message(body));
         }

@@ -42,7 +42,7 @@ impl fmt::Display for Refusal {
 pub(crate) enum RefusalCode {
     /// Any other reason.
     Other,
-    /// The nodes belong to clusters of different names. Earlier versions also send this for [`Self::Namesake`].
+    /// The nodes belong to clusters of different names.
     OtherCluster,
     /// A node has connected to itself.
     Itself,
@@ -127,9 +127,7 @@ pub(crate) fn escaped_error(error: &std::io::Error) -> String {
 }
 
 fn escaped_within(said: &str, len_max: usize) -> String {
-    let start = &said[..said.floor_char_boundary(len_max)];
-    let more = if start.len() < said.len() { "…" } else { "" };
-    format!("{}{more}", hearth_text::escaped(start))
+    hearth_text::escaped(&hearth_text::excerpt(said, len_max))
 }
 
 #[cfg(test)]

@@ -40,14 +40,6 @@ pub(crate) struct Seals {
 }
 
 impl Seals {
-    /// Returns the seals of protocol versions 1 and 2, which sign nothing.
-    pub(super) fn clear() -> Self {
-        Self {
-            sealer: Sealer::Clear,
-            opener: Opener::Clear,
-        }
-    }
-
     /// Returns the seals of `side` on a connection that began with these hellos, as they were sent, and with
     /// proofs under `cluster_key`.
     pub(super) fn signed(side: Side, cluster_key: &[u8], caller: &[u8], called: &[u8]) -> Self {
@@ -248,6 +240,11 @@ mod tests {
     use super::super::frame::{BODY_LEN_MAX, Kind};
     use super::*;
 
+    fn clear() -> Seals {
+        let (sealer, opener) = (Sealer::Clear, Opener::Clear);
+        Seals { sealer, opener }
+    }
+
     fn run<T>(future: impl Future<Output = T>) -> T {
         tokio::runtime::Builder::new_current_thread()
             .enable_time()
@@ -357,16 +354,13 @@ mod tests {
             Seals::signed(Side::Called, b"key", b"one", b"other"),
             Seals::signed(Side::Called, b"key", b"other", b"two"),
             Seals::signed(Side::Called, b"key", b"onet", b"wo"),
-            Seals::clear(),
+            clear(),
         ];
         for mut other in others {
             let (read, end) = opened(&mut other, &bytes);
             assert!(read.is_empty() && end.is_err());
         }
-        let clear = sealed(
-            &mut Seals::clear(),
-            b"a clear frame that is as long as it likes",
-        );
+        let clear = sealed(&mut clear(), b"a clear frame that is as long as it likes");
         let (read, end) = opened(&mut called(), &clear);
         assert!(read.is_empty() && end.is_err());
     }

@@ -35,7 +35,6 @@ impl Cause {
             Self::Handshake(HandshakeError::Unproved { why, .. }) => why,
             Self::Handshake(HandshakeError::Refused(refusal)) => refusal.code.name(),
             Self::Handshake(HandshakeError::RefusedByPeer(_)) => "it refuses this node",
-            Self::Handshake(HandshakeError::Older) => "unsupported protocol version",
             Self::Handshake(HandshakeError::Io(_)) => "invalid handshake",
         }
     }
@@ -65,7 +64,7 @@ impl Cause {
     /// Returns further details, on one short line.
     fn detail(&self) -> Option<String> {
         match self {
-            Self::TooMany | Self::Handshake(HandshakeError::Older) => None,
+            Self::TooMany => None,
             Self::TooSlow(limit) => Some(format!("within {limit:?}")),
             Self::Handshake(HandshakeError::Unproved { said, .. }) => said.clone(),
             // The text is this node's own, about a peer that has proved the key.

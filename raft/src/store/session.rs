@@ -249,7 +249,7 @@ impl Sessions {
                 .ok_or_else(|| unreadable("its session is missing"))?;
             let mut block: Vec<(u64, Reply)> =
                 codec::decode_record("the replies of a session", value)?;
-            if take_out_client_data(&mut block) {
+            if codec::earlier::take_out_client_data(&mut block) {
                 // The record changes with the next log entry, as on every other node that was upgraded from
                 // such a build.
                 let bounded = codec::encode_record(&block);
@@ -276,18 +276,6 @@ impl Sessions {
     pub(crate) fn len(&self) -> usize {
         self.sessions.len()
     }
-}
-
-/// Cuts the replies to the length that this build keeps. Returns true if any reply was cut.
-fn take_out_client_data(block: &mut [(u64, Reply)]) -> bool {
-    let mut cuts = false;
-    for (_, reply) in block {
-        if let Some(bounded) = reply.bounded() {
-            *reply = bounded;
-            cuts = true;
-        }
-    }
-    cuts
 }
 
 enum Key {

@@ -17,9 +17,7 @@ use hearth_raft::{
     Bootstrap, ClusterChange, ClusterError, ClusterKeys, ClusterReply, Connection, Environment,
     Listener, Pending, Reader, Replica, ReplicaConfig, Role, Sockets, StorageLocation, Writer,
 };
-use hearth_storage::{
-    Answer, Command, Filter, IfTaken, Location, OWNER_RULES, Query, Reply, RocksOptions, RocksStore,
-};
+use hearth_storage::{Answer, Filter, Location, Query, RULES, Reply, RocksOptions, RocksStore};
 use hearth_test_support::reserved_addr;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -65,7 +63,7 @@ async fn newer_rules_come_into_force_on_every_node() {
     for id in [1, 2, 3, joined] {
         until("newer rules", || {
             let rules = cluster.node(id).rules().unwrap();
-            let in_force = (rules == 2).then_some(());
+            let in_force = (rules == RULES).then_some(());
             std::future::ready(in_force.ok_or_else(|| format!("node {id}: {rules}")))
         })
         .await;
@@ -82,23 +80,6 @@ async fn newer_rules_come_into_force_on_every_node() {
     let names: Vec<_> = first.iter().map(|(name, _)| name).collect();
     assert_eq!(names, ["c", "a", "b"]);
     assert!([2, 3, joined].into_iter().all(|id| list(id) == first));
-    // Those for owners come with the first command that has one, on any node.
-    let follower = [1, 2]
-        .into_iter()
-        .find(|&id| cluster.node(id).status().leader != Some(id));
-    let command = Command::RegisterOwn {
-        name: "d".to_owned(),
-        uri: "PYRO:o@h:1".to_owned(),
-        tags: [].into(),
-        if_taken: IfTaken::Replace,
-        owner: "10.0.0.1".to_owned(),
-    };
-    let follower = cluster.node(follower.unwrap());
-    assert_eq!(follower.write(command, soon()).await, Ok(Reply::Done));
-    cluster.settle().await;
-    for id in [1, 2, 3, joined] {
-        assert_eq!(cluster.node(id).rules().unwrap(), OWNER_RULES);
-    }
     cluster.shutdown().await;
 }
 

@@ -13,8 +13,8 @@ use hearth_raft::{
     WriteError, Writer,
 };
 use hearth_storage::{
-    Action, Answer, Command, EDIT_RULES, Edit, Entry, IfTaken, Location, Query, Refusal, Reply,
-    RocksOptions, RocksStore, Term,
+    Action, Answer, Command, Edit, Entry, IfTaken, Location, Query, Refusal, Reply, RocksOptions,
+    RocksStore, Term,
 };
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -46,21 +46,10 @@ fn entry(replica: &Replica, name: &str) -> Entry {
     }
 }
 
-async fn reaches_rules(replica: &Replica, rules: u32) {
-    until("newer rules", || async {
-        let found = replica.rules().unwrap();
-        (found == rules).then_some(()).ok_or(found.to_string())
-    })
-    .await;
-}
-
-/// Returns three voters and a learner under the usual rules.
+/// Returns three voters and a learner.
 async fn cluster() -> TestCluster {
     let mut cluster = TestCluster::founded(3).await;
     cluster.join(None, true).await;
-    for id in cluster.ids() {
-        reaches_rules(cluster.node(id), 2).await;
-    }
     cluster
 }
 
@@ -89,7 +78,6 @@ async fn each_registration_returns_its_own_entry_on_every_node() {
     );
     cluster.settle().await;
     assert_eq!(written.last(), Some(&entry(cluster.node(1), "a")));
-    assert_eq!(cluster.node(1).rules().unwrap(), 2);
     cluster.shutdown().await;
 }
 
@@ -99,12 +87,10 @@ async fn of_many_writes_for_one_revision_one_wins() {
     let ids = cluster.ids();
     let first = cluster.node(1).register(put("a", "PYRO:o@h:1"), soon());
     let mut last = first.await.unwrap().unwrap();
-    // An edit that changes nothing brings no new rules in.
     for &id in &ids {
         let stale = put_if("a", "PYRO:o@h:2", Term::RevisionNotIn(vec![last.revision]));
         let refused = cluster.node(id).register(stale, soon()).await;
         assert_eq!(refused, Ok(Err(Refusal::Unmet)));
-        assert_eq!(cluster.node(id).rules().unwrap(), 2);
     }
     for _ in 0..3 {
         let writes = (0..20).map(|number| {
@@ -125,7 +111,6 @@ async fn of_many_writes_for_one_revision_one_wins() {
     cluster.settle().await;
     for id in ids {
         assert_eq!(entry(cluster.node(id), "a"), last);
-        assert_eq!(cluster.node(id).rules().unwrap(), EDIT_RULES);
     }
     cluster.shutdown().await;
 }
@@ -194,7 +179,6 @@ async fn a_registration_that_returns_inside_a_snapshot_has_no_wrong_revisions() 
     let environment = Environment::simulated(Arc::new(home), Arc::new(Door(is_open)));
     let start = Replica::start_on(config, cluster.tuning.clone(), environment);
     let (leader, learner) = (cluster.node(1), started(tokio::spawn(start)).await.unwrap());
-    reaches_rules(&learner, 2).await;
     let first = learner.register(put("first", "PYRO:o@h:1"), soon()).await;
     assert!(first.unwrap().is_ok());
     let install_count = learner.status().install_count;

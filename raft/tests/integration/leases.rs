@@ -8,8 +8,7 @@ use futures::future::join_all;
 use hearth_raft::offline::{self, Recovery, RestoreAs};
 use hearth_raft::{AskMemberError, ClusterChange, Replica, ReplicaConfig, StorageLocation, Tuning};
 use hearth_storage::{
-    Action, ChunkCursor, Command, Edit, HealthMark, LEASE_RULES, LeaseCommand, LeaseId, Refusal,
-    Reply, Term,
+    Action, ChunkCursor, Command, Edit, HealthMark, LeaseCommand, LeaseId, Refusal, Reply, Term,
 };
 use tokio::time::Instant;
 
@@ -88,7 +87,6 @@ async fn every_node_renews_without_the_log_and_a_new_leader_gives_full_time() {
             let reply = node.write(command, soon()).await;
             assert_eq!(reply, Ok(Reply::Refused(Refusal::UnknownLease)));
         }
-        assert!(node.rules().unwrap() < LEASE_RULES);
     }
     lease(cluster.node(learner), "long", LONG, HOUR).await;
     cluster.settle().await;
@@ -217,7 +215,7 @@ async fn leases_outlive_snapshots_a_recovery_and_a_restore_and_marks_all_but_the
         node_id: 1,
         cluster_name: "hearth".to_owned(),
     };
-    offline::restore(dir.path(), who, &state.header(), &mut chunks).unwrap();
+    offline::restore(0, dir.path(), who, &state.header(), &mut chunks).unwrap();
     drop(state);
 
     for id in cluster.ids() {
@@ -235,7 +233,7 @@ async fn leases_outlive_snapshots_a_recovery_and_a_restore_and_marks_all_but_the
         dumped.push((name.to_owned(), lease));
         Ok(())
     };
-    offline::dump_with_leases(&survivor, &mut found, &mut |why| panic!("{why}")).unwrap();
+    offline::dump(&survivor, &mut found, &mut |why| panic!("{why}")).unwrap();
     assert_eq!(dumped, [("long".to_owned(), Some(LONG))]);
     Recovery::open(&survivor).unwrap().carry_out().unwrap();
 
@@ -268,7 +266,7 @@ async fn a_member_answers_questions_once_it_has_a_handler() {
     cluster.node(2).answer_members(twice);
     assert_eq!(ask(2, b"ab").await.unwrap(), b"abab");
     for (to, len, text) in [
-        (9, 0, "node 9: there is no connection"),
+        (9, 0, "no member has node id 9"),
         (2, 1 << 20, "the answer is 2097152 bytes, limit 1048576"),
         (2, 2 << 20, "the question is 2097152 bytes, limit 1048576"),
     ] {

@@ -33,7 +33,7 @@ fn dumped(folder: &Path) -> Result<(Vec<String>, Vec<String>), OfflineError> {
     let (mut names, mut damage) = (Vec::new(), Vec::new());
     offline::dump(
         folder,
-        &mut |name: &str, _: &Entry| {
+        &mut |name: &str, _: &Entry, _| {
             names.push(name.to_owned());
             Ok(())
         },
@@ -341,6 +341,7 @@ async fn a_saved_state_is_restored_with_the_same_hash_as_another_cluster() {
         cluster_name: "hearth".to_owned(),
     };
     let restored = offline::restore(
+        0,
         &new,
         who(3),
         &state.header(),
@@ -357,6 +358,7 @@ async fn a_saved_state_is_restored_with_the_same_hash_as_another_cluster() {
 
     // A restore into a data directory with content is refused.
     let refused = offline::restore(
+        0,
         &new,
         who(1),
         &state.header(),
@@ -368,7 +370,7 @@ async fn a_saved_state_is_restored_with_the_same_hash_as_another_cluster() {
     );
     // A restore with a missing chunk fails, and leaves the directory empty.
     let second = dir.path().join("second");
-    let cut = offline::restore(&second, who(1), &state.header(), &mut std::iter::empty());
+    let cut = offline::restore(0, &second, who(1), &state.header(), &mut std::iter::empty());
     assert!(
         matches!(cut, Err(OfflineError::Store(StoreError::Snapshot { .. }))),
         "{cut:?}"

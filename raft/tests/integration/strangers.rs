@@ -61,7 +61,6 @@ async fn refusals_of_somebody_without_the_key_end_nobody() {
     let victim = cluster.follower().await;
     let victim_addr = addr(&cluster.nodes[&victim].config);
     cluster.stop(victim).await;
-    // The texts on which nodes of the previous version acted.
     let texts = cluster.ids().into_iter().flat_map(|id| {
         [
             format!(

@@ -20,16 +20,16 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::entries::{Leased, LeasedEntries};
 use crate::change::Change;
 use crate::command::{Refusal, Reply};
+use crate::earlier::has_shares;
 use crate::error::StoreError;
 use crate::model::{Extras, Name, Revision};
 use crate::registry::Registry;
-use crate::rules::TOKEN_RULES;
 use crate::store::{Batch, View};
 
 /// Maximum number of names of one lease. All nodes must agree on this value and the next two.
 pub const NAME_COUNT_MAX: u64 = 10_000;
 
-/// Maximum number of bytes that the links of all leases count for. They are in memory. From [`TOKEN_RULES`] on, a client
+/// Maximum number of bytes that the links of all leases count for. They are in memory. A client
 /// may have half of what the others leave.
 pub const LINKS_LEN_MAX: u64 = 64 << 20;
 
@@ -45,7 +45,7 @@ pub enum LeaseCommand {
         id: LeaseId,
         /// The time for which the grant and each renewal hold.
         duration: Duration,
-        /// The client for whose share the lease counts. From [`TOKEN_RULES`] on, the IPv6 addresses of a /64 have one.
+        /// The client for whose share the lease counts. The IPv6 addresses of a /64 have one.
         client: String,
         /// Maximum number of all leases, with this one.
         count_max: u64,
@@ -66,7 +66,7 @@ pub enum LeaseCommand {
         decided_by: (u64, u64),
     },
     /// As [`Self::Revoke`], for a proposer that has examined the names. Refused with [`Refusal::Changed`] if one of them
-    /// was written since. Proposed only under [`TOKEN_RULES`].
+    /// was written since.
     RevokeIfUnchanged {
         /// The lease.
         id: LeaseId,
@@ -199,25 +199,10 @@ impl Change {
         Ok(reply)
     }
 
-    fn names_of(&self, id: LeaseId) -> Result<Vec<Name>, StoreError> {
+    pub(crate) fn names_of(&self, id: LeaseId) -> Result<Vec<Name>, StoreError> {
         let prefix = id.name_key("");
         let keys = self.extras(&prefix).into_keys();
         keys.map(|key| read_name(&key, &prefix)).collect()
-    }
-
-    /// Counts the leases of earlier rules as [`TOKEN_RULES`] do.
-    pub(crate) fn count_by_share(&mut self) -> Result<(), StoreError> {
-        for (key, value) in self.extras(LEASE_PREFIX) {
-            let (client, names) = (read_lease(&value)?.client, self.names_of(read_id(&key)?)?);
-            self.subtract(&client_key(&client), 1)?;
-            let share = share(&client);
-            self.add(&client_key(&share), 1)?;
-            self.add(
-                &share_key(&share),
-                names.iter().map(|it| link_len(it)).sum(),
-            )?;
-        }
-        Ok(())
     }
 
     /// Returns true if the lease exists after the change so far.
@@ -246,7 +231,7 @@ impl Change {
         let earlier = present
             .map(|link| self.linked_lease(link.lease))
             .transpose()?;
-        if self.rules() < TOKEN_RULES || earlier.is_some_and(|it| share(&it.client) == own) {
+        if !has_shares(self.rules()) || earlier.is_some_and(|it| share(&it.client) == own) {
             return Ok(None);
         }
         let len = self.number(&share_key(&own))? + link_len(name);
@@ -301,12 +286,12 @@ impl Change {
         read_lease(self.extra(&id.key()).ok_or_else(missing)?)
     }
 
-    fn add(&mut self, key: &[u8], amount: u64) -> Result<(), StoreError> {
+    pub(crate) fn add(&mut self, key: &[u8], amount: u64) -> Result<(), StoreError> {
         self.put_number(key, self.number(key)? + amount);
         Ok(())
     }
 
-    fn subtract(&mut self, key: &[u8], amount: u64) -> Result<(), StoreError> {
+    pub(crate) fn subtract(&mut self, key: &[u8], amount: u64) -> Result<(), StoreError> {
         self.put_number(key, self.number(key)?.saturating_sub(amount));
         Ok(())
     }
@@ -449,23 +434,23 @@ pub(crate) fn changed_links(batch: &Batch) -> impl Iterator<Item = (&[u8], Optio
 
 /// Returns the key of the number of leases that count against the limit of `client`.
 fn count_key(rules: u32, client: &str) -> Vec<u8> {
-    match rules {
-        TOKEN_RULES.. => client_key(&share(client)),
-        _ => client_key(client),
+    match has_shares(rules) {
+        true => client_key(&share(client)),
+        false => client_key(client),
     }
 }
 
 /// Returns the keys of the sums to which a link of `client` adds.
 fn len_keys(rules: u32, client: &str) -> impl Iterator<Item = Vec<u8>> + use<> {
-    let own = (rules >= TOKEN_RULES).then(|| share_key(&share(client)));
+    let own = has_shares(rules).then(|| share_key(&share(client)));
     own.into_iter().chain([LEN_KEY.to_vec()])
 }
 
-fn link_len(name: &str) -> u64 {
+pub(crate) fn link_len(name: &str) -> u64 {
     name.len() as u64 + LINK_LEN
 }
 
-fn read_id(key: &[u8]) -> Result<LeaseId, StoreError> {
+pub(crate) fn read_id(key: &[u8]) -> Result<LeaseId, StoreError> {
     LeaseId::from_key(key).ok_or_else(|| StoreError::corrupt("a lease", "its key has no id"))
 }
 
@@ -474,7 +459,7 @@ fn read_name(key: &[u8], prefix: &[u8]) -> Result<Name, StoreError> {
         .map_err(|error| StoreError::corrupt("a leased name", error.to_string()))
 }
 
-fn read_lease(value: &[u8]) -> Result<LeaseRecord, StoreError> {
+pub(crate) fn read_lease(value: &[u8]) -> Result<LeaseRecord, StoreError> {
     LeaseRecord::decode(value).map_err(|reason| StoreError::corrupt("a lease", reason))
 }
 

@@ -12,9 +12,8 @@ use hearth_storage::lease::{LINKS_LEN_MAX, NAME_COUNT_MAX};
 use hearth_storage::store::memory::MemoryStore;
 use hearth_storage::{
     Action, Answer, Command, Edit, Entry, EntryFile, EventKind, Events, FileStore, Filter,
-    HealthMark, IfTaken, LEASE_RULES, LeaseCommand, LeaseId, LeaseLimit, Location, Name, Query,
-    RULES, Refusal, Registry, Reply, Revision, RocksOptions, RocksStore, SqliteFile, Store, Tags,
-    Term, open_dbm,
+    HealthMark, IfTaken, LeaseCommand, LeaseId, LeaseLimit, Location, Name, Query, RULES, Refusal,
+    Registry, Reply, Revision, RocksOptions, RocksStore, SqliteFile, Store, Tags, Term, open_dbm,
 };
 use proptest::prelude::*;
 
@@ -39,7 +38,7 @@ impl Bench {
 
     fn under_rules_5() -> Self {
         let mut bench = Self(Registry::new(Arc::new(MemoryStore::default())), 0);
-        bench.apply([Command::UseRules { rules: LEASE_RULES }]);
+        bench.apply([Command::UseRules { rules: 5 }]);
         bench
     }
 

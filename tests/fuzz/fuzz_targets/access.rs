@@ -5,7 +5,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use hearth_wire::access::{Access, Ask, Identity};
+use hearth_admin::access::{Access, Ask, Identity};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {

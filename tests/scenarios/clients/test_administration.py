@@ -93,8 +93,8 @@ def test_strangers_change_no_cluster_and_those_who_prove_its_key_do(lab):
                 assert is_denied(raised(next, results))
                 # The status is open to all callers.
                 assert stranger.status()["leader"] == 1 and stranger.health()["healthy"] and stranger.members()
-                assert is_denied(raised(stranger.remove, 3, True))
-                assert type(raised(stranger.remove, 3, True, True)) is TypeError
+                assert is_denied(raised(stranger.remove, 3))
+                assert type(raised(stranger.remove, 3, True)) is TypeError
                 assert type(raised(stranger.authorize, 5)) is TypeError
                 assert is_denied(raised(stranger.authorize, "0" * 64))
                 # A challenge allows one proof, and a connection a limited number of wrong ones.

@@ -132,7 +132,7 @@ impl Bench {
             true => session.config.connect.cluster_keys.as_slice(),
             false => &[],
         };
-        let report = hearth_cli::bench::run_with_keys(&endpoints, &plan, keys, progress).await;
+        let report = hearth_cli::bench::run(&endpoints, &plan, keys, progress).await;
         bar.stop();
         Ok(outcome(&report?))
     }

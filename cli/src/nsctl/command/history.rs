@@ -1,12 +1,9 @@
 //! The `history` command.
 
-use std::io::{self, IsTerminal};
-
 use clap::Args;
 use hearth_cli::{ABSENT, NameServer, PastChange, Registry};
 use serde_json::json;
 
-use crate::nsctl::args::Format;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
@@ -14,7 +11,7 @@ use crate::nsctl::session::{Effect, Session};
 const EXAMPLES: &str = "\
 Examples:
   nsctl history lab.camera
-  nsctl history lab.camera --count 100 --times | less
+  nsctl history lab.camera --count 100 | less
 
 A node keeps the latest changes of all names together, so the older ones of a name may be missing. A removal shows the \
 URI and the tags that the name had. Times are in UTC. The audit log tells who made the change with a revision.
@@ -31,8 +28,8 @@ pub(crate) struct History {
     /// Maximum number of changes
     #[arg(long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     count: u32,
-    /// Print the column TIME also into a pipe or a file; a terminal always gets it
-    #[arg(long)]
+    /// Has no effect. The manual of 0.8.0 shows it, so scripts pass it
+    #[arg(long, hide = true)]
     times: bool,
 }
 
@@ -40,28 +37,28 @@ impl History {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         let work = async |server: &mut NameServer| {
             let mut registry = Registry::on(server.connection().await?);
-            Ok(registry.history_with_times(&self.name, self.count).await?)
+            Ok(registry.history(&self.name, self.count).await?)
         };
         let (_, changes) = session.on_name_server(Effect::Reads, work).await?;
         let json = json!(changes);
         let none = || format!("The node keeps no change of {}.", self.name);
         let mut notes = Vec::from_iter(changes.is_empty().then(none));
-        // Scripts count the columns and the lines.
-        let is_terminal = io::stdout().is_terminal() && session.format != Format::Csv;
-        let has_times = self.times || is_terminal;
-        notes.extend(changes.first().and_then(advice).filter(|_| has_times));
-        let row = |past: PastChange| {
-            let (it, time) = (
-                past.change,
-                past.changed_at.unwrap_or_else(|| "unknown".into()),
-            );
-            let cells = [time, it.revision, it.event, it.uri, it.metadata.join(",")];
-            cells[usize::from(!has_times)..].to_vec()
+        notes.extend(changes.first().and_then(advice));
+        let row = |PastChange {
+                       change, changed_at, ..
+                   }| {
+            let time = changed_at.unwrap_or_else(|| "unknown".into());
+            vec![
+                time,
+                change.revision,
+                change.event,
+                change.uri,
+                change.metadata.join(","),
+            ]
         };
-        let columns = ["TIME", "REVISION", "EVENT", "URI", "METADATA"];
         Ok(Outcome::Table {
             heading: None,
-            columns: columns[usize::from(!has_times)..].to_vec(),
+            columns: vec!["TIME", "REVISION", "EVENT", "URI", "METADATA"],
             rows: changes.into_iter().map(row).collect(),
             notes,
             json,

@@ -1,7 +1,7 @@
 //! The `list` and `listmatching` commands.
 
 use clap::Args;
-use hearth_cli::{Filter, Listing, NameQuery, NameServer, RecordQuery};
+use hearth_cli::{Filter, Listing, NameQuery, NameServer};
 
 use super::yplookup::TITLE;
 use crate::nsctl::args::{Format, HealthArg, tag_set};
@@ -69,12 +69,12 @@ impl List {
         format: Format,
         name_server: &mut NameServer,
     ) -> Result<Outcome, Failure> {
-        let mut query = RecordQuery::from(NameQuery {
+        let query = NameQuery {
             prefix: self.prefix.clone().unwrap_or_default(),
             tags_all: self.meta.clone(),
+            health: self.health.map(Into::into),
             ..NameQuery::default()
-        });
-        query.health = self.health.map(Into::into);
+        };
         if query.health.is_some() {
             let found = records::find(name_server, &query).await?;
             let outcome = Outcome::listing(self.title(), Listing::new(), name_server);
@@ -82,7 +82,7 @@ impl List {
         }
         if self.meta.is_empty() {
             let list = async |server: &mut NameServer| self.run(server).await;
-            return with_records(format, query.names, name_server, list).await;
+            return with_records(format, query, name_server, list).await;
         }
         // A tag query leaves out unhealthy names. It alone finds the name server's own entry.
         let found = records::find_if_any(name_server, &query).await?;
@@ -121,7 +121,7 @@ pub(super) async fn with_records(
     let found = match format {
         Format::Text => None,
         Format::Table | Format::Json | Format::Csv => {
-            records::find_if_any(name_server, &query.into()).await?
+            records::find_if_any(name_server, &query).await?
         }
     };
     let mut outcome = list(name_server).await?;

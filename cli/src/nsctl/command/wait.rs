@@ -17,7 +17,7 @@ use crate::nsctl::exit_code::{EXIT_TIMED_OUT, EXIT_USAGE};
 use crate::nsctl::failover;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::{Outcome, TagStyle};
-use crate::nsctl::records::{self, is_unsupported};
+use crate::nsctl::records::{self};
 use crate::nsctl::session::Session;
 
 /// The longest wait of one call. Only a reply shows that the node is still there.
@@ -39,7 +39,7 @@ Examples:
 
 --timeout limits the whole wait; the default is 30 seconds. The name server need not be running yet, and may restart \
 meanwhile. When the time is up, the exit code is 124, or 5 if no name server is reached or it has no quorum. \
-pyro4-ns, pyro5-ns and older versions of Hearth are polled.
+pyro4-ns and pyro5-ns are polled.
 
 JSON: as `nsctl get`; from a server that is polled, as `nsctl lookup`";
 
@@ -168,7 +168,7 @@ impl Waiting<'_> {
             match self.nodes.within(wait, call).await {
                 Ok(Some(outcome)) => return Ok(Some(outcome)),
                 Ok(None) => {}
-                Err(error) if has_records && is_unsupported(&error) => {
+                Err(ClientError::NotHearth { .. }) if has_records => {
                     has_records = false;
                     continue;
                 }
@@ -261,7 +261,7 @@ impl Waiting<'_> {
             tags_all: tags.iter().cloned().collect(),
             ..NameQuery::default()
         };
-        let mut matches = records::find(server, &query.into()).await?.into_values();
+        let mut matches = records::find(server, &query).await?.into_values();
         let first = matches.find(|record| record.health != NameHealth::Unhealthy);
         Ok(first.map(|record| self.outcome_of(record, server)))
     }

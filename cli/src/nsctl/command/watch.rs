@@ -1,16 +1,13 @@
 //! The `watch` command.
 //!
 //! A stream says nothing while nothing changes, just like a node that hangs or a connection that a firewall has dropped.
-//! So it asks for `progress` items. With an earlier release, a quiet stream is checked with `events` on a second connection.
-//! Both also move the position past the changes of other names, which a node would not keep forever.
+//! So it asks for `progress` items. They also move the position past the changes of other names, which a node would not keep forever.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use hearth_cli::{Change, ClientError, NameQuery, NameServer, Nodes, Registry};
-use hearth_wire::Exception;
 use serde_json::json;
 use tokio::io::{AsyncWriteExt, Stdout};
 use tokio::time::timeout;
@@ -26,12 +23,8 @@ use crate::nsctl::patience::in_turn;
 use crate::nsctl::platform::output_closed;
 use crate::nsctl::session::{Effect, Session};
 
-/// Time without an item after which the node is checked.
+/// Time without a change after which the node sends a `progress` item.
 const QUIET_DURATION: Duration = Duration::from_secs(2);
-
-/// Number of changes in one call of a check, and maximum number of its calls.
-const PAGE_LEN: u32 = 1000;
-const PAGE_COUNT_MAX: usize = 10;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -147,34 +140,17 @@ impl Follower<'_> {
         let address = server.address().clone();
         let since = Some(self.position.as_str());
         let registry = Registry::on(server.connection().await?);
-        let opening = registry.watch_with_progress(self.prefix, since, QUIET_DURATION);
-        let (mut stream, has_progress) = match self.nodes.within(Duration::ZERO, opening).await {
-            Err(error)
-                if error
-                    .exception()
-                    .is_some_and(|it| it.class.name() == "TypeError") =>
-            {
-                let opening = Registry::on(server.connection().await?).watch(self.prefix, since);
-                (self.nodes.within(Duration::ZERO, opening).await?, false)
-            }
-            opened => (opened?, true),
-        };
+        let opening = registry.watch(self.prefix, since, Some(QUIET_DURATION));
+        let mut stream = self.nodes.within(Duration::ZERO, opening).await?;
         let position = &self.position;
         self.session
             .note(&format!("Watching at {address} since {position}"));
         while self.left_count > 0 {
-            let mut next = pin!(stream.next());
-            let mut was_due = false;
-            let change = loop {
-                if let Ok(change) = timeout(QUIET_DURATION, &mut next).await {
-                    break change?;
-                }
-                if was_due {
-                    let waited = QUIET_DURATION;
-                    return Err(ClientError::TimedOut { address, waited }.into());
-                }
-                was_due = has_progress || self.is_change_due().await?;
+            let Ok(change) = timeout(2 * QUIET_DURATION, stream.next()).await else {
+                let waited = 2 * QUIET_DURATION;
+                return Err(ClientError::TimedOut { address, waited }.into());
             };
+            let change = change?;
             self.nodes.served();
             if change.event != "progress" {
                 self.print(&change).await?;
@@ -183,30 +159,6 @@ impl Follower<'_> {
             self.position = change.revision;
         }
         Ok(())
-    }
-
-    /// Moves the position past the changes of other names. Returns true if the next one has the prefix, so that the
-    /// stream must deliver it.
-    async fn is_change_due(&mut self) -> Result<bool, ClientError> {
-        for _ in 0..PAGE_COUNT_MAX {
-            let call =
-                async |it: &mut Registry<'_>| it.events(Some(&self.position), PAGE_LEN).await;
-            let changes = match self.nodes.call_with_majority(call).await {
-                Err(error) if error.exception().is_some_and(Exception::is_busy) => break,
-                page => page?.events,
-            };
-            let is_last = changes.len() < PAGE_LEN as usize;
-            for change in changes {
-                if change.name.starts_with(self.prefix) {
-                    return Ok(true);
-                }
-                self.position = change.revision;
-            }
-            if is_last {
-                break;
-            }
-        }
-        Ok(false)
     }
 
     async fn print(&mut self, change: &Change) -> Result<(), Failure> {

@@ -32,11 +32,7 @@ pub(super) enum TextFormat {
 /// # Errors
 /// One message about a text of another kind.
 pub(super) fn text_format(input: impl BufRead) -> Result<TextFormat, Stop> {
-    let input = Utf8Stream::new(input).map_err(|error| match error.kind() {
-        std::io::ErrorKind::InvalidData => Stop::fault(error.to_string(), foreign::FORMATS),
-        _ => error.into(),
-    })?;
-    let mut input = input.take(HEAD_LEN_MAX);
+    let mut input = Utf8Stream::new(input)?.take(HEAD_LEN_MAX);
     let mut head = Head::default();
     let mut bytes = Vec::new();
     for number in 1.. {

@@ -466,17 +466,23 @@ fn windows_1252_is_named_in_each_format() {
 #[test]
 fn a_file_of_another_kind_gets_one_message() {
     for (text, message) in [
-        ("-----BEGIN CERTIFICATE-----\nMII\n", "PEM"),
-        ("# settings\nhost = \"alpha\"\n", "TOML"),
+        ("-----BEGIN CERTIFICATE-----\nMII\n", "nsctl imports JSON"),
+        ("# settings\nhost = \"alpha\"\n", "nsctl imports JSON"),
         (
             "[[rule]]\nwho = \"unix\"\nmay = [\n  \"read\",\n]\n",
-            "TOML",
+            "nsctl imports JSON",
         ),
-        ("<!doctype html>\n<script>\n{\n\"a\": 1}\n", "HTML"),
-        ("{'a': 'U1',\n 'b': 'U2'}\n", "json.dump"),
-        ("[(u'a', u'U1')]", "json.dump"),
+        (
+            "<!doctype html>\n<script>\n{\n\"a\": 1}\n",
+            "nsctl imports JSON",
+        ),
+        ("{'a': 'U1',\n 'b': 'U2'}\n", "nsctl imports JSON"),
+        ("[(u'a', u'U1')]", "nsctl imports JSON"),
         ("a,U1\nb,U2\n", "name,uri,tags"),
-        ("NAME  URI  METADATA\na  U1\n", "nsctl export"),
+        (
+            "NAME  URI  METADATA\na  U1\n",
+            "a comma, a semicolon or a tab",
+        ),
         (
             "{\"level\":\"info\"}\n{\"level\":\"warn\"}\n",
             "found 'level'",
@@ -492,7 +498,8 @@ fn a_file_of_another_kind_gets_one_message() {
     }
     for (bytes, message) in [
         (&b"PK\x03\x04\x14\0"[..], "xlsx"),
-        (b"\x1f\x8b\x08\0", "gzip -dc"),
+        (b"\x1f\x8b\x08\0", "unpack it"),
+        (b"n\0a\0m\0e\0,\0u\0r\0i\0\n\0", "save it as UTF-8"),
         (b"\x7fELF\x02\x01\x01\0\0\0", "binary data"),
         (b"\xff\xfe\0\0a\0\0\0", "UTF-32"),
         (

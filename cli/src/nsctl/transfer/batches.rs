@@ -21,7 +21,6 @@ use tokio::sync::{mpsc, watch};
 use super::tally::{Counts, Tally};
 use crate::nsctl::formats::entry::Entry;
 use crate::nsctl::patience::{Patience, may_pass};
-use crate::nsctl::records::is_unsupported;
 
 /// Maximum number of entries of one batch.
 const ENTRY_COUNT_MAX: usize = 512;
@@ -144,7 +143,7 @@ impl Batches {
         self.has_records = loop {
             match registry.keep_addresses().await {
                 Err(error) if patience.wait_if_busy(&error).await => {}
-                Err(error) if is_unsupported(&error) => break false,
+                Err(ClientError::NotHearth { .. }) => break false,
                 // Each entry is then refused with its name.
                 Err(error) if error.is_denied() => break true,
                 kept => break kept.map(|()| true)?,

@@ -15,13 +15,12 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
 
 fn forms(text: &str) -> Vec<Vec<u8>> {
     let mut forms = Vec::new();
-    for mark in ["", "\u{feff}"] {
-        for end in ["\n", "\r\n", "\r\r\n", "\r"] {
-            let text = format!("{mark}{}", text.replace('\n', end));
-            forms.push(utf16(&text, u16::to_le_bytes));
-            forms.push(utf16(&text, u16::to_be_bytes));
-            forms.push(text.into_bytes());
-        }
+    for end in ["\n", "\r\n", "\r\r\n", "\r"] {
+        let text = text.replace('\n', end);
+        let marked = format!("\u{feff}{text}");
+        forms.push(utf16(&marked, u16::to_le_bytes));
+        forms.push(utf16(&marked, u16::to_be_bytes));
+        forms.extend([marked.into_bytes(), text.into_bytes()]);
     }
     forms
 }
@@ -61,14 +60,26 @@ fn other_bytes_are_named_by_line_or_encoding() {
         (&appended("\u{feff}two"), DecodeError::Zero { line: 2 }),
         (b"\xff\xfea\0\n\0b", DecodeError::NotUtf16 { line: 2 }),
         (b"\xfe\xff\xd8\x00\0a", DecodeError::NotUtf16 { line: 1 }),
-        (b"\xff\xfe\0\0a\0\0\0", DecodeError::Utf32),
-        (b"\0\0\0a", DecodeError::Utf32),
+        (
+            b"\xff\xfea\0\n\0\x00\xd8",
+            DecodeError::NotUtf16 { line: 2 },
+        ),
+        (b"\xff\xfe\0\0a\0\0\0", DecodeError::Zero { line: 1 }),
+        (b"\0\0\0a", DecodeError::Zero { line: 1 }),
+        (b"a\0\xfc\0", DecodeError::Zero { line: 1 }),
     ] {
         assert_eq!(decode(bytes), Err(error), "{bytes:x?}");
-        match Lines::new(bytes, 100) {
-            Ok(_) => assert_eq!(lines(bytes, 100).pop(), Some(Err(error))),
-            Err(found) => assert_eq!(found.to_string(), error.to_string()),
-        }
+        assert_eq!(lines(bytes, 100).pop(), Some(Err(error)));
+    }
+    assert_eq!(decode("\u{fffd}".as_bytes()).unwrap(), "\u{fffd}");
+}
+
+#[test]
+fn damage_in_utf16_is_found_wherever_a_buffer_ends() {
+    for len in (8180..8200).chain(4085..4100) {
+        let mut bytes = utf16(&format!("\u{feff}{}", "a".repeat(len)), u16::to_le_bytes);
+        bytes.extend(b"\x00\xdca\0");
+        assert_eq!(decode(&bytes), Err(DecodeError::NotUtf16 { line: 1 }));
     }
 }
 
@@ -123,7 +134,6 @@ fn every_form_of_a_key_file_has_the_same_keys_and_no_comment_is_valid() {
         for form in forms(text) {
             let secrets = Secrets::parse(&form, 2).unwrap();
             assert_eq!(secrets.listed, [&b"first key"[..], b"second"], "{form:x?}");
-            assert_eq!(secrets.begins_with_comment, text.starts_with('#'));
             assert_eq!(secrets.is_terminated, !text.ends_with("second"));
             for valid in secrets.undecoded {
                 let letters: Vec<u8> = valid.into_iter().filter(|&byte| byte != 0).collect();
@@ -147,7 +157,6 @@ fn a_file_without_a_key_is_refused_in_any_encoding() {
         b"#Schl\xfcssel des Labors\r\n".to_vec(),
         b"# \xea\xeb\xfe\xf7\n".to_vec(),
         b"#the lab\x1a".to_vec(),
-        b"\xff\xfe\0\0#\0\0\0a\0\0\0".to_vec(),
     ]);
     for form in comments {
         let found = Secrets::parse(&form, 8);
@@ -159,7 +168,23 @@ fn a_file_without_a_key_is_refused_in_any_encoding() {
 }
 
 #[test]
-fn random_bytes_are_one_key_however_they_begin() {
+fn text_that_could_pass_for_a_binary_key_is_refused() {
+    let mut files = vec![b"\xff\xfe\0\0#\0\0\0a\0\0\0".to_vec()];
+    for text in [
+        "0123456789abcdef\n",
+        "# ключ\nключ\n",
+        "\u{feff}Schlüssel\n",
+    ] {
+        files.extend([utf16(text, u16::to_le_bytes), utf16(text, u16::to_be_bytes)]);
+    }
+    for file in files {
+        let found = Secrets::parse(&file, 8);
+        assert_eq!(found, Err(SecretsError::Ambiguous), "{file:x?}");
+    }
+}
+
+#[test]
+fn random_bytes_are_one_key_and_never_another() {
     let mut state = 1u64;
     let mut random = || {
         state = state
@@ -184,7 +209,13 @@ fn random_bytes_are_one_key_however_they_begin() {
                 .chain((0..32).map(|_| random()))
                 .collect();
             let found = Secrets::parse(&key, 1).map(Secrets::into_all);
-            assert_eq!(found, Ok(vec![key.trim_ascii().to_vec()]), "{key:x?}");
+            // Only what also reads as a text is refused.
+            let reads_as_text = decode(&key).is_ok()
+                || matches!(key[..], [_, 0, _, 0, ..] | [0, _, 0, _, ..])
+                || key.starts_with(b"# ");
+            if found.is_ok() || !reads_as_text {
+                assert_eq!(found, Ok(vec![key.trim_ascii().to_vec()]), "{key:x?}");
+            }
         }
     }
     let latin = Secrets::parse(b"# Schl\xfcssel\n0123456789abcdef\n", 1).unwrap();

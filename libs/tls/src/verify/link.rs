@@ -403,7 +403,5 @@ impl Link {
 
 /// Returns a stranger's text within a bound, and without characters that would act in a log or a terminal.
 fn harmless(text: &str) -> String {
-    let chars = text.chars().take(255);
-    let chars = chars.map(|char| if char.is_control() { '?' } else { char });
-    chars.collect()
+    hearth_text::escape_if(&hearth_text::excerpt(text, 255), hearth_text::is_invisible)
 }

@@ -125,7 +125,6 @@ impl FrameDecoder {
 
     /// Like [`Self::next_frame`], but a message that inflates to more than `inflated_len_max` bytes stays in the buffer,
     /// and the result is `None`.
-    #[doc(hidden)]
     pub fn next_frame_within(
         &mut self,
         inflated_len_max: usize,
@@ -146,7 +145,6 @@ impl FrameDecoder {
     }
 
     /// Returns true if [`Self::next_frame_within`] has left a whole message in the buffer.
-    #[doc(hidden)]
     pub fn has_whole_frame(&self) -> bool {
         self.header
             .is_some_and(|header| self.pending().len() >= message_len(&header))

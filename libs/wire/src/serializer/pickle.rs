@@ -47,17 +47,6 @@ pub const PROTOCOL_MIN: u8 = 2;
 /// The highest protocol that exists.
 pub const PROTOCOL_MAX: u8 = 5;
 
-/// Appends a pickle of protocol 2 of `Pyro4.errors.SerializeError(text)`. A text of more than 4 GiB is cut off.
-#[deprecated(note = "encode the exception with a `Dialect`")]
-pub fn write_serialize_error(text: &str, out: &mut Vec<u8>) {
-    let end = text.floor_char_boundary(u32::MAX as usize);
-    let text = text.get(..end).unwrap_or_default().as_bytes();
-    out.extend_from_slice(b"\x80\x02cPyro4.errors\nSerializeError\nX");
-    out.extend_from_slice(&(text.len() as u32).to_le_bytes());
-    out.extend_from_slice(text);
-    out.extend_from_slice(b"\x85R.");
-}
-
 /// Maximum number of values, and of bytes of text, that references make of one payload byte.
 const REPEAT_MAX: usize = 32;
 

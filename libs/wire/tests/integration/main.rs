@@ -3,8 +3,8 @@
 #[path = "../support/mod.rs"]
 mod support;
 
-mod access;
 mod frames;
+mod optional_key;
 mod pickles;
 mod serializers;
 mod serializers_round_trip;

@@ -103,8 +103,7 @@ function showNode(member) {
 
 /** Shows the alarms that stand beside no single node, and opens the table when a problem begins. */
 function showAlarms() {
-  // Behind a floating address, a node of an earlier release may answer. It has no findings.
-  const {alarms, healthy, findings = []} = cluster.health;
+  const {alarms, healthy, findings} = cluster.health;
   const beside = findings.filter(({kind}) => kind === "alarm" || kind === "unreachable").map(({text}) => text);
   const rest = alarms.filter((alarm) => !beside.includes(alarm));
   if (showAlarms.key === [healthy, ...rest].join()) return;

@@ -16,7 +16,7 @@ use super::arguments::Arguments;
 use super::object::Method;
 use super::python::{int_or_none, text, wrong_type};
 use super::results::{int, plain};
-use crate::service::{Caller, Service, ServiceError};
+use crate::service::{Caller, Service};
 
 /// Runs a method with arguments that were bound to its signature.
 ///
@@ -71,11 +71,10 @@ pub(super) async fn call(
     let Some(change) = change else {
         return Ok(Value::None);
     };
-    let mut result = service.change_cluster(caller, change).await;
-    if method == Method::ClusterRemove && arguments.flag(1, false) {
-        note_force(&mut result);
-    }
-    Ok(result?.map_or(Value::None, int))
+    Ok(service
+        .change_cluster(caller, change)
+        .await?
+        .map_or(Value::None, int))
 }
 
 /// Returns the change of the cluster that a call asks for, if any.
@@ -101,18 +100,6 @@ pub(super) fn change(
         },
         _ => return Ok(None),
     }))
-}
-
-/// Says that the argument `force` of `remove` has no effect: in the log if the node was removed, and to the client if
-/// the removal was refused.
-fn note_force<T>(result: &mut Result<T, ServiceError>) {
-    const NOTE: &str =
-        "the argument force is deprecated and no longer overrides the check for a majority";
-    match result {
-        Ok(_) => tracing::warn!("{NOTE}"),
-        Err(ServiceError::Refused(reason)) => *reason = format!("{reason} ({NOTE})"),
-        Err(_) => {}
-    }
 }
 
 /// Converts an argument that names a node to its node id.

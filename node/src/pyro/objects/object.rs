@@ -335,7 +335,7 @@ impl Method {
             (Self::ClusterMembers, _) => signature!("members", 0, "limit"),
             (Self::ClusterPing, _) => signature!("ping", 0,),
             (Self::ClusterPromote, _) => signature!("promote", 1, "node_id"),
-            (Self::ClusterRemove, _) => signature!("remove", 1, "node_id", "force"),
+            (Self::ClusterRemove, _) => signature!("remove", 1, "node_id"),
             (Self::ClusterSnapshotBegin, _) => signature!("snapshot_begin", 0,),
             (Self::ClusterSnapshotEnd, _) => signature!("snapshot_end", 1, "id"),
             (Self::ClusterSnapshotPiece, _) => {

@@ -9,8 +9,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use hearth_admin::access::Identity;
+use hearth_admin::proof;
 use hearth_raft::ClusterKeys;
-use hearth_wire::admin;
 
 use crate::service::Presence;
 
@@ -277,7 +277,7 @@ impl Caller {
         let all = keys.all();
         let Some(key) = all
             .iter()
-            .find(|key| admin::proves(key, cluster_id, &nonce, proof))
+            .find(|key| proof::proves(key, cluster_id, &nonce, proof))
         else {
             self.wrong_proof_count += 1;
             return Err(ProofError::Wrong);
@@ -313,7 +313,7 @@ mod tests {
         for key in [&b"new"[..], b"old"] {
             let mut caller = tcp("10.0.0.1:1");
             let nonce = caller.challenge().expect("an open challenge").to_owned();
-            let proof = admin::proof(key, "id", &nonce);
+            let proof = proof::proof(key, "id", &nonce);
             assert_eq!(caller.authorize(&keys(), "id", &proof), Ok(()));
             assert!(caller.identity().has_cluster_key);
             let again = caller.authorize(&keys(), "id", &proof);
@@ -328,7 +328,7 @@ mod tests {
         let mut caller = tcp("10.0.0.1:1");
         let first = caller.challenge().expect("an open challenge").to_owned();
         assert_ne!(Some(first.as_str()), caller.challenge());
-        let proof = admin::proof(b"new", "id", &first);
+        let proof = proof::proof(b"new", "id", &first);
         assert_eq!(
             caller.authorize(&keys(), "id", &proof),
             Err(ProofError::Wrong),
@@ -336,12 +336,12 @@ mod tests {
         );
         for _ in 1..WRONG_PROOF_COUNT_MAX {
             let nonce = caller.challenge().expect("one may try again").to_owned();
-            let wrong = admin::proof(b"guess", "id", &nonce);
+            let wrong = proof::proof(b"guess", "id", &nonce);
             assert_eq!(
                 caller.authorize(&keys(), "id", &wrong),
                 Err(ProofError::Wrong)
             );
-            let late = admin::proof(b"new", "id", &nonce);
+            let late = proof::proof(b"new", "id", &nonce);
             assert_eq!(
                 caller.authorize(&keys(), "id", &late),
                 Err(if caller.wrong_proof_count < WRONG_PROOF_COUNT_MAX {
@@ -360,7 +360,7 @@ mod tests {
         let none = ClusterKeys::default();
         let mut caller = tcp("10.0.0.1:1");
         let nonce = caller.challenge().expect("an open challenge").to_owned();
-        let proof = admin::proof(b"", "id", &nonce);
+        let proof = proof::proof(b"", "id", &nonce);
         assert_eq!(
             caller.authorize(&none, "id", &proof),
             Err(ProofError::Wrong)

@@ -1,7 +1,7 @@
 //! The notes of one node about registrations of loopback URIs that came from other machines.
 //!
-//! They are no part of the replicated state, because a mistake of an unchanged program must not bring newer rules into a
-//! cluster. The file in a data directory, and the answer to another node, have a line for each note, the oldest first:
+//! They are no part of the replicated state, because the rules of the registry know no such record.
+//! The file in a data directory, and the answer to another node, have a line for each note, the oldest first:
 //! ```text
 //! KEY ADDRESS      16 hexadecimal digits of a digest of name and URI, and the client's IP address
 //! ```

@@ -83,11 +83,11 @@ impl Service {
             client_tls += " with client certificates";
         }
         let cluster_id = self.replica.cluster_id().unwrap_or_default();
-        let all = self.config.cluster_keys.all();
-        let fallback = self.config.cluster_keys.fallback();
-        // Leave out the fallback and the keys after it, which are other encodings of those before it.
-        let listed = all.iter().take_while(|key| Some(*key) != fallback.as_ref());
-        let mut keys: Vec<String> = listed.map(|key| fingerprint(key, &cluster_id)).collect();
+        let listed = self.config.cluster_keys.listed();
+        let mut keys: Vec<String> = listed
+            .iter()
+            .map(|key| fingerprint(key, &cluster_id))
+            .collect();
         // Only the first key has a role. Sort the others, so that their order in the file makes no difference.
         keys.get_mut(1..).unwrap_or_default().sort();
         let hmac_key = clients

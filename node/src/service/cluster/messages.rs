@@ -1,6 +1,6 @@
 //! The requests between nodes that the peer protocol carries without a number, and their dispatcher.
 //!
-//! ProbeResultsByVoter are in JSON, unless a request says otherwise. Their keys are only ever added. A node that is stopping, or does not
+//! Responses are in JSON, unless a request says otherwise. Their keys are only ever added. A node that is stopping, or does not
 //! know a request, gives an empty response.
 
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ pub(crate) type Suspects = Vec<(Address, BTreeSet<String>)>;
 /// The response that refuses a [`Request::Reserve`].
 pub(in crate::service) const NO: &[u8] = b"no";
 
-/// A request in JSON. Those whose name is in lower case are sent without their quotes.
+/// A request in JSON.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Request {
@@ -64,10 +64,7 @@ pub(crate) enum Request {
 
 impl Request {
     pub(in crate::service) fn encode(&self) -> Vec<u8> {
-        match &json(self)[..] {
-            [b'"', word @ .., b'"'] if !word.iter().any(u8::is_ascii_uppercase) => word.into(),
-            other => other.into(),
-        }
+        json(self)
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
@@ -75,7 +72,7 @@ impl Request {
         if let Ok(request) = serde_json::from_str(text) {
             return Some(request);
         }
-        // It is not JSON, so it may be a name without its quotes.
+        // Release 0.8.0 sends the names in lower case without their quotes.
         let name = value::StrDeserializer::<value::Error>::new(text);
         Self::deserialize(name).ok()
     }
@@ -117,7 +114,7 @@ impl Service {
             Request::Reserve(name, lease, length) => {
                 match self.reserve(name, lease, length) {
                     Ok(false) => NO.into(),
-                    // An empty response grants the reservation, as in earlier releases.
+                    // An empty response grants the reservation.
                     Ok(true) | Err(_) => return None,
                 }
             }

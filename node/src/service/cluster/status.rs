@@ -100,9 +100,8 @@ struct FloatingAddress {
     held: bool,
     /// True if keepalived checks the voter, so that the address can move to it
     checked: bool,
-    /// The digest of the keepalived.conf that checks the voter. Empty if that file tells none; absent before 0.6.0
-    #[serde(skip_serializing_if = "Option::is_none")]
-    file: Option<String>,
+    /// The digest of the keepalived.conf that checks the voter. Empty if that file tells none
+    file: String,
 }
 
 impl Reader<'_> {
@@ -196,7 +195,7 @@ impl Reader<'_> {
         let probes = probes.unwrap_or_default();
         // Prefer the report that came with the results of the probes. It includes the attempts that this request has started.
         for (member, report) in &mut floating {
-            if let Some(Some(results)) = probes.get(&member.id)
+            if let Some(results) = probes.get(&member.id)
                 && let Some(newer_report) = &results.floating
             {
                 report.clone_from(newer_report);
@@ -204,9 +203,9 @@ impl Reader<'_> {
         }
         // Read this node's conditions again, because the wait for silent members may have taken seconds.
         conditions.insert(replica.node_id(), replica.conditions());
-        // A node of 0.6.0 reports no conditions, so take a hung disk from its probe.
+        // The conditions were collected beside the probes, so they miss a probe that has failed during this request.
         for (id, Conditions(member_conditions)) in &mut conditions {
-            if let Some(Some(results)) = probes.get(id)
+            if let Some(results) = probes.get(id)
                 && results.disk.error().is_some()
             {
                 member_conditions.push(DiskHung);
@@ -251,15 +250,11 @@ impl Member {
             enforced.keys.clear();
             enforced.hmac_key = None;
         }
-        let floating = response_of(&survey.floating, id).map(|report| {
-            // The digest came with the same release as the probes.
-            let knows_digests = report.probes.is_some();
-            FloatingAddress {
-                address: report.address.ip().to_string(),
-                held: report.is_held,
-                checked: report.is_checked,
-                file: knows_digests.then(|| report.file.clone().unwrap_or_default()),
-            }
+        let floating = response_of(&survey.floating, id).map(|report| FloatingAddress {
+            address: report.address.ip().to_string(),
+            held: report.is_held,
+            checked: report.is_checked,
+            file: report.file.clone().unwrap_or_default(),
         });
         let report = status.report.as_ref();
         let ns_addr = report.map(|report| ns_addr(&status.member, report));
@@ -326,7 +321,7 @@ mod tests {
             ..ProbeResults::default()
         };
         Survey {
-            probes: ids().map(|id| (id, Some(results.clone()))).collect(),
+            probes: ids().map(|id| (id, results.clone())).collect(),
             enforced_by_member: enforced_by_member.collect(),
             floating: Vec::new(),
             conditions: status

@@ -30,8 +30,8 @@ impl Service {
     }
 }
 
-/// Returns the command for an edit. [`Command::Edit`] needs newer rules in the whole cluster, so it is used only if no older
-/// command has the same effect.
+/// Returns the command for an edit. A plain command is shorter than [`Command::Edit`], and a plain removal works under
+/// any rules, so also on a full disk that has kept a cluster from the newest.
 pub(in crate::service) fn command(edit: Edit) -> Command {
     let (mut owner, mut if_taken) = (None, IfTaken::Replace);
     for term in &edit.terms {

@@ -165,7 +165,6 @@ impl Service {
                 .remove_prefixes(caller, vec![prefix.to_owned()], audited)
                 .await;
         }
-        let names_are_known_to_all = self.replica.rules()? >= 2;
         let prefix = pattern.literal_prefix().to_owned();
         // There may be a million names, and one question for all of them is usually enough.
         let may_change_all = match self.reach(caller, Ask::WriteAll(&prefix)) {
@@ -199,18 +198,10 @@ impl Service {
                 names.dedup();
                 check_removal_len(&names)?;
             }
-            let command = if names_are_known_to_all {
-                Command::RemoveListed {
-                    names: names.clone(),
-                    prefix: prefix.clone(),
-                    as_of,
-                }
-            } else {
-                // A node of an earlier version cannot read `RemoveListed`. Each node matches the pattern itself
-                // then, which is known to be cheap at this point, and removes all names that match by then.
-                self.permit(caller, Ask::WriteAll(&prefix))?;
-                let pattern = for_earlier_releases(pattern.source())?;
-                Command::RemoveRegex { pattern }
+            let command = Command::RemoveListed {
+                names: names.clone(),
+                prefix: prefix.clone(),
+                as_of,
             };
             match self.write(command, deadline, audited).await? {
                 Reply::Refused(Refusal::Changed) => since = Some(as_of),
@@ -270,19 +261,6 @@ impl Service {
     }
 }
 
-/// Returns a pattern that the nodes of all releases read alike. One that refused it would keep the names that the others remove.
-fn for_earlier_releases(pattern: &str) -> Result<String, ServiceError> {
-    let parts = pattern.split(r"\\");
-    // They know neither `\z` nor all names of characters, such as `\N{LINE FEED}`.
-    if parts.clone().any(|part| part.contains(r"\N{")) {
-        return Err(ServiceError::NothingChanged(
-            r"a removal by a pattern with \N{…} needs a later release than 0.1.0 on every node; write the character itself".into(),
-        ));
-    }
-    let parts = parts.map(|part| part.replace(r"\z", r"\Z"));
-    Ok(Vec::from_iter(parts).join(r"\\"))
-}
-
 /// Turns the error of a list into that of the removal which needs it.
 fn of_removal(error: ServiceError) -> ServiceError {
     match error {
@@ -310,22 +288,4 @@ fn too_many_to_remove(count: usize) -> ServiceError {
         "{count} names or more match, of more than {REMOVAL_LEN_MAX} bytes, which is too much for one removal; \
          remove them in parts, by prefix for example"
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_anchor_is_rewritten_for_earlier_releases() {
-        let rewritten = for_earlier_releases(r"z\z|\\z|\\\z|\.z|\\N{2}").unwrap();
-        assert_eq!(rewritten, r"z\Z|\\z|\\\Z|\.z|\\N{2}");
-    }
-
-    #[test]
-    fn earlier_releases_get_no_name_of_a_character() {
-        let pattern = Pattern::parse(r".\N{LINE FEED}").unwrap();
-        let refusal = for_earlier_releases(pattern.source()).unwrap_err();
-        assert!(refusal.to_string().contains("write the character itself"));
-    }
 }

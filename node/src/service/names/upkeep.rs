@@ -104,15 +104,9 @@ impl Service {
         entries: &[Registered],
         removed: impl Fn(&Registered),
     ) -> Result<(), ServiceError> {
-        // A member of an earlier version cannot read the other command.
-        let by_uri = self.replica.rules()? < 2;
-        let removal = |entry: &Registered| {
-            let (name, revision) = (entry.name.clone(), entry.revision);
-            if by_uri {
-                let uri = entry.uri.clone();
-                return Command::RemoveIf { name, uri };
-            }
-            Command::RemoveIfUnchanged { name, revision }
+        let removal = |entry: &Registered| Command::RemoveIfUnchanged {
+            name: entry.name.clone(),
+            revision: entry.revision,
         };
         let removals = entries.iter().map(removal).collect();
         let deadline = Instant::now() + WRITE_DEADLINE;

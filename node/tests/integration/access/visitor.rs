@@ -5,9 +5,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
+use hearth_admin::proof;
 use hearth_tls::rustls::pki_types::ServerName;
 use hearth_tls::rustls::{ClientConfig, ClientConnection, StreamOwned};
-use hearth_wire::{Family, Value, admin};
+use hearth_wire::{Family, Value};
 use socket2::{Domain, Socket, Type};
 
 use super::{CLUSTER_KEY, HMAC_KEY, Node, TOKEN, URI};
@@ -52,7 +53,7 @@ impl Visitor {
         let mut client = Client::over(stream, family, key)?;
         if let Some(id) = &self.cluster_id {
             let nonce = client.call_object("Hearth.Cluster", "challenge", vec![], vec![])?;
-            let proof = admin::proof(CLUSTER_KEY.as_bytes(), id, nonce.as_str().unwrap());
+            let proof = proof::proof(CLUSTER_KEY.as_bytes(), id, nonce.as_str().unwrap());
             client.call_object("Hearth.Cluster", "authorize", vec![proof.into()], vec![])?;
         }
         Ok(client)

@@ -344,29 +344,6 @@ fn ports_in_use_are_named_before_anything_is_waited_for() {
 }
 
 #[test]
-fn a_removal_with_force_is_accepted_and_checked_all_the_same() {
-    let mut cluster = Cluster::found(3);
-    let leader = cluster.leader(1);
-    let mut others = cluster.ids().into_iter().filter(|&id| id != leader);
-    let (dead, alive) = (others.next().unwrap(), others.next().unwrap());
-    cluster.take(dead).kill();
-    let remove = |id: u64| {
-        let id = Value::Int(i64::try_from(id).unwrap());
-        cluster.ask(leader, "remove", vec![id, Value::Bool(true)])
-    };
-    let note = "force is deprecated and no longer overrides";
-    let refusal = remove(alive).unwrap_err().to_string();
-    assert!(
-        refusal.contains("refused: ") && refusal.contains(note),
-        "{refusal}"
-    );
-    remove(dead).unwrap();
-    until("the log has the note", || {
-        cluster.node(leader).log_so_far().contains(note)
-    });
-}
-
-#[test]
 fn a_removed_node_ends_with_its_own_exit_code() {
     let mut cluster = Cluster::found(3);
     let leader = cluster.leader(1);

@@ -5,14 +5,13 @@ use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::scope;
 
-use hearth_test_support::{reserved_addr, reserved_addrs};
+use hearth_test_support::reserved_addrs;
 use serde_json::json;
 
 use super::client::{Reply, Request, get, put};
 use super::{URI, server, server_at};
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, until};
-use crate::support::{Server, hearthd};
 
 type Header<'a> = (&'a str, &'a str);
 
@@ -342,50 +341,4 @@ fn a_condition_gives_no_right_to_the_name_of_another() {
         own = tag(&send(&http, "PUT", "own", &[(MATCH, &own)]));
     }
     assert_eq!(send(&http, "DELETE", "own", &[(MATCH, &own)]).status, 204);
-}
-
-#[test]
-#[ignore = "slow"]
-fn only_a_change_that_needs_new_rules_waits_for_the_upgrade_of_all_nodes() {
-    let release = hearth_test_support::release("f65d5bb");
-    let http = &*reserved_addr().leak();
-    let mut cluster = Cluster::found_with(3, |id| {
-        if id == 1 {
-            vec!["--http", http]
-        } else {
-            Vec::new()
-        }
-    });
-    cluster.take(3).stop();
-    let mut old = std::process::Command::new(release.join("hearthd"));
-    old.args(cluster.command(3).get_args());
-    for (name, _) in hearthd(&[]).get_envs() {
-        old.env_remove(name);
-    }
-    cluster.put(3, Server::run(old));
-    until("node 1 is connected to the old node", || {
-        let members = &get(http, "/api/v1/cluster").json()["members"];
-        members[2]["reachable"] == true && send(http, "PUT", "first", &[]).status == 200
-    });
-
-    let first = tag(&send(http, "PUT", "a", &[(NONE_MATCH, "*")]));
-    let second = tag(&send(http, "PUT", "a", &[(NONE_MATCH, "\"other\"")]));
-    for method in ["PUT", "DELETE"] {
-        assert_eq!(send(http, method, "a", &[(NONE_MATCH, "*")]).status, 412);
-        assert_eq!(send(http, method, "a", &[(MATCH, &first)]).status, 412);
-        let refused = send(http, method, "a", &[(MATCH, &second)]);
-        assert_eq!(refused.status, 503, "{refused:?}");
-        assert!(
-            refused.body.contains("node 3 runs an earlier one"),
-            "{refused:?}"
-        );
-    }
-    assert_eq!(send(http, "DELETE", "first", &[(MATCH, "*")]).status, 204);
-    assert_eq!(cluster.client(3).lookup("a").unwrap(), URI);
-
-    cluster.take(3).stop();
-    cluster.start(3, &[]);
-    let change = request(http, "PUT", "a", "PYRO:new@h:1", &[(MATCH, &second)]);
-    until("the change", || change.send().status == 200);
-    assert_eq!(cluster.client(3).lookup("a").unwrap(), "PYRO:new@h:1");
 }

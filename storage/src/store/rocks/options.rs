@@ -14,15 +14,6 @@ pub enum Location {
     Directory(PathBuf),
 }
 
-impl Location {
-    /// The name of [`Self::Directory`] in the first release.
-    #[deprecated(note = "use `Location::Directory`")]
-    #[allow(non_snake_case, reason = "it was a variant")]
-    pub fn Folder(path: PathBuf) -> Self {
-        Self::Directory(path)
-    }
-}
-
 /// Options for opening a database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RocksOptions {

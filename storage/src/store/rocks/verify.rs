@@ -325,7 +325,7 @@ impl RocksStore {
     fn ordered_since(&self) -> Result<Option<Revision>, StoreError> {
         let record = crate::store::Store::extra(self, rules::RECORD_KEY)?;
         let in_force = InForce::from_record(record.as_deref())?;
-        Ok((in_force.rules >= 2).then(|| Revision::end_of(in_force.since)))
+        Ok(crate::earlier::has_order(in_force.rules).then(|| Revision::end_of(in_force.since)))
     }
 
     fn verify_log(

@@ -16,7 +16,7 @@ use super::wait::node_timeout;
 use crate::nsctl::args::Format;
 use crate::nsctl::confirm::Confirm;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
-use crate::nsctl::failure::{Failure, invalid, refused};
+use crate::nsctl::failure::{Failure, invalid};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::platform::check_apply;
 use crate::nsctl::session::Session;
@@ -25,7 +25,7 @@ use crate::nsctl::setup::execute::contract::MembersRequest;
 use crate::nsctl::setup::execute::members::change_members;
 use crate::nsctl::setup::observe::founder::ask_if_founder_is_outgrown;
 use crate::nsctl::setup::observe::views::admin_session;
-use crate::nsctl::setup::plan::consent::{Question, QuestionKind};
+use crate::nsctl::setup::plan::consent::Question;
 use crate::nsctl::setup::render::transaction;
 use crate::nsctl::setup::render::update::{RenderOptions, RenderedCluster};
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
@@ -201,15 +201,11 @@ pub(super) fn stopped() -> Outcome {
 /// Asks the person, and fails unless the answer is yes.
 fn ask(session: &Session, question: &Question) -> Result<(), Failure> {
     let prompt = format!("{} (y/n)?", question.text);
-    match session.confirm().is_sure(&prompt) {
-        Ok(true) => Ok(()),
-        // Without any answer, a removal exits with 1 like `cluster remove`, as released. Any other question counts as a no.
-        Err(failure) if question.kind == QuestionKind::Removal => Err(failure),
-        Ok(false) | Err(_) => Err(refused(
-            "no host was changed",
-            "bring this directory up to date, and list each member that is to stay in cluster.toml",
-        )),
-    }
+    let hint =
+        "bring this directory up to date, and list each member that is to stay in cluster.toml";
+    session
+        .confirm()
+        .require(&prompt, "no host was changed", hint)
 }
 
 fn check_one_node_per_machine(cluster: &ClusterDir) -> Result<(), Failure> {

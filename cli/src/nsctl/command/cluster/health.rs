@@ -9,7 +9,7 @@ use hearth_cli::Cluster;
 use super::cells::leader_text;
 use crate::nsctl::exit_code::EXIT_UNREACHABLE;
 use crate::nsctl::failure::Failure;
-use crate::nsctl::health_status::{self, PROBE_TIMEOUT, findings, line, spares_text};
+use crate::nsctl::health_status::{self, PROBE_TIMEOUT, line, spares_text};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
 
@@ -49,7 +49,7 @@ impl Health {
             Err(failure) => ailing.ok_or(failure)?,
         };
         // Each alarm gets its own line, unless there is no other reason.
-        let findings = findings(&health);
+        let findings = &health.findings;
         let is_reason = |it: &&Finding| it.is_error() && (!it.is_alarm() || **it == findings[0]);
         let (reasons, others): (Vec<_>, Vec<_>) = findings.iter().partition(is_reason);
         let reason = Vec::from_iter(reasons.iter().map(|it| &*it.text)).join("; ");
@@ -57,7 +57,7 @@ impl Health {
             true => format!("healthy, {}", leader_text(health.leader)),
             false => format!("not healthy: {reason}"),
         }];
-        lines.extend(spares_text(&health));
+        lines.push(spares_text(&health));
         lines.extend(others.iter().map(|it| line(it, "alarm: ")));
         Ok(Outcome::Message {
             text: Some(lines.join("\n")),

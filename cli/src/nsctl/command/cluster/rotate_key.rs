@@ -11,7 +11,7 @@ use hearth_cli::{Cluster, ClusterStatus, MemberStatus};
 use super::apply::{Applier, stopped};
 use crate::nsctl::args::Format;
 use crate::nsctl::failure::{Failure, refused};
-use crate::nsctl::members::{Enforced, label};
+use crate::nsctl::members::{has_keys, label};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output;
 use crate::nsctl::platform::check_apply;
@@ -113,11 +113,12 @@ impl RotateKey {
                 return applier.verify(&result).await;
             }
             let is_last = KeyRotation::read(root)?.next_step() == RotationStep::DropOld;
-            if is_last && !session.confirm().is_sure(LAST_QUESTION)? {
-                return Err(refused(
+            if is_last {
+                session.confirm().require(
+                    LAST_QUESTION,
                     "the nodes use the new key, and still accept the old one",
                     "run the same command again to drop it",
-                ));
+                )?;
             }
             // Use a new session for each step, because the previous one has changed the key.
             let written = write_next_step(root, &admin_session(root)?).await?;
@@ -193,9 +194,9 @@ fn why_keys_are_unconfirmed(
     if !member.reachable {
         return Some("does not answer");
     }
-    match Enforced::of(member) {
-        None => Some("does not report its keys: it is starting, or runs a version before 0.4.0"),
-        Some(enforced) if enforced.has_keys(keys, status) => None,
+    match &member.enforces {
+        None => Some("does not report its keys: it is starting or stopping"),
+        Some(enforced) if has_keys(enforced, keys, status) => None,
         Some(_) => Some("does not have the keys of admin/cluster.key"),
     }
 }
@@ -210,8 +211,8 @@ async fn is_last_step_unfinished(root: &Path) -> Result<bool, Failure> {
     let members = view.status.members.iter();
     let mut reports = members
         .filter(|member| member.reachable)
-        .filter_map(Enforced::of);
-    Ok(keys.len() == 1 && reports.any(|enforced| !enforced.has_keys(&keys, &view.status)))
+        .filter_map(|member| member.enforces.as_ref());
+    Ok(keys.len() == 1 && reports.any(|enforced| !has_keys(enforced, &keys, &view.status)))
 }
 
 /// Prints a line to the stream to which the playbook prints its own.

@@ -1,27 +1,24 @@
 //! The `cluster status` command.
 
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal};
 
 use clap::Args;
 use hearth_admin::findings::{Finding, Kind};
 use hearth_cli::{Cluster, ClusterStatus, Health, MemberStatus, NameServer};
 
 use super::cells::{or_absent, yes_or_no};
-use crate::nsctl::args::Format;
 use crate::nsctl::failure::Failure;
-use crate::nsctl::floating;
-use crate::nsctl::health_status::{findings, headline, line};
-use crate::nsctl::members::{Enforced, MemberState, address_cell, label};
+use crate::nsctl::health_status::{headline, line};
+use crate::nsctl::members::{MemberState, address_cell, label};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
 
 /// Number of digits of a state hash that are shown. They suffice to tell states apart at a glance.
 const HASH_LEN_SHOWN: usize = 12;
 
-/// The columns that both layouts have, in the order of [`shared_cells`].
-const SHARED_COLUMNS: [&str; 9] = [
-    "ROLE", "VOTER", "STATE", "APPLIED", "LAG", "NAMES", "HASH", "VERSION", "PEERS",
+const COLUMNS: [&str; 11] = [
+    "ID", "ADDRESS", "ROLE", "VOTER", "STATE", "APPLIED", "LAG", "NAMES", "HASH", "VERSION",
+    "PEERS",
 ];
 
 const EXAMPLES: &str = "\
@@ -31,7 +28,7 @@ Examples:
 
 The node that answers asks all others; this needs no quorum. LAG is the number of log entries that a node is \
 behind the leader. HASH identifies the registry's contents: it is equal on all nodes that have APPLIED the \
-same entry. The last line is the health status, as in `cluster health`. A pipe gets no column ADDRESS, but CLIENTS at the end.
+same entry. The last line is the health status, as in `cluster health`.
 
 JSON: {\"leader\": 1, \"term\": 7, \"members\": [{\"id\": 1, \"peer_addr\": \"a:9092\", \
 \"ns_addr\": \"a:9090\", \"role\": \"leader\", \"voter\": true, \"last_applied\": 42, ...}], \"health\": {...}, ...}";
@@ -41,15 +38,6 @@ JSON: {\"leader\": 1, \"term\": 7, \"members\": [{\"id\": 1, \"peer_addr\": \"a:
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Status {}
 
-/// The form of the heading and the table.
-#[derive(Debug, Clone, Copy)]
-enum Layout<'a> {
-    /// For a person: each node's address follows its id. `asked` is the address of the node that has answered.
-    Terminal { asked: &'a str },
-    /// For pipes, files and CSV. Scripts read this form, so it must not change.
-    Script,
-}
-
 impl Status {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         let work = async |server: &mut NameServer| {
@@ -58,25 +46,25 @@ impl Status {
         };
         let (server, (status, health)) = session.on_name_server(Effect::Reads, work).await?;
         let asked = server.address().to_string();
-        let layout = match io::stdout().is_terminal() && session.format != Format::Csv {
-            true => Layout::Terminal { asked: &asked },
-            false => Layout::Script,
-        };
-        Ok(outcome(&status, health.as_ref(), layout))
+        Ok(outcome(&status, health.as_ref(), &asked))
     }
 }
 
-fn outcome(status: &ClusterStatus, health: Option<&Health>, layout: Layout<'_>) -> Outcome {
+/// `asked` is the address of the node that has answered.
+fn outcome(status: &ClusterStatus, health: Option<&Health>, asked: &str) -> Outcome {
     let mut notes = notes(status);
     let mut json = serde_json::to_value(status).unwrap_or_default();
     if let Some(health) = health {
-        notes.extend(health_notes(status, health));
+        notes.extend(health_notes(health));
         json["health"] = serde_json::to_value(health).unwrap_or_default();
     }
-    let rows = status.members.iter().map(|it| row(it, status, layout));
+    let rows = status
+        .members
+        .iter()
+        .map(|it| row(it, status, asked).to_vec());
     Outcome::Table {
-        heading: Some(heading(status, layout)),
-        columns: columns(layout),
+        heading: Some(heading(status)),
+        columns: COLUMNS.to_vec(),
         rows: rows.collect(),
         notes,
         json,
@@ -84,13 +72,10 @@ fn outcome(status: &ClusterStatus, health: Option<&Health>, layout: Layout<'_>) 
 }
 
 /// Names the cluster, its leader, and the node whose view this is.
-fn heading(status: &ClusterStatus, layout: Layout<'_>) -> String {
+fn heading(status: &ClusterStatus) -> String {
     let node = |id: u64| {
         let member = status.members.iter().find(|member| member.id == id);
-        match (layout, member) {
-            (Layout::Terminal { .. }, Some(member)) => label(member),
-            _ => format!("node {id}"),
-        }
+        member.map_or_else(|| format!("node {id}"), label)
     };
     let leader = match status.leader {
         Some(id) => format!("leader {}", node(id)),
@@ -106,31 +91,11 @@ fn heading(status: &ClusterStatus, layout: Layout<'_>) -> String {
     )
 }
 
-fn columns(layout: Layout<'_>) -> Vec<&'static str> {
-    match layout {
-        Layout::Terminal { .. } => [&["ID", "ADDRESS"][..], &SHARED_COLUMNS].concat(),
-        Layout::Script => [&["ID"][..], &SHARED_COLUMNS, &["CLIENTS"]].concat(),
-    }
-}
-
-fn row(member: &MemberStatus, status: &ClusterStatus, layout: Layout<'_>) -> Vec<String> {
-    let mut cells = vec![member.id.to_string()];
-    match layout {
-        Layout::Terminal { asked } => {
-            cells.push(or_absent(address_cell(member, status, asked)));
-            cells.extend(shared_cells(member));
-        }
-        Layout::Script => {
-            cells.extend(shared_cells(member));
-            cells.push(or_absent(member.ns_addr.as_ref()));
-        }
-    }
-    cells
-}
-
-fn shared_cells(member: &MemberStatus) -> [String; SHARED_COLUMNS.len()] {
+fn row(member: &MemberStatus, status: &ClusterStatus, asked: &str) -> [String; COLUMNS.len()] {
     let hash = member.state_hash.as_ref();
     [
+        member.id.to_string(),
+        or_absent(address_cell(member, status, asked)),
         or_absent(member.role),
         yes_or_no(member.voter),
         MemberState::of(member).to_string(),
@@ -157,7 +122,10 @@ fn notes(status: &ClusterStatus) -> Vec<String> {
     }
     notes.extend(expiry(status));
     let mut holders = BTreeMap::<_, Vec<_>>::new();
-    for (member, floating) in floating::members(status) {
+    for member in &status.members {
+        let Some(floating) = &member.floating else {
+            continue;
+        };
         let holder = floating.held.then(|| label(member));
         holders.entry(floating.address).or_default().extend(holder);
     }
@@ -202,24 +170,26 @@ fn notes(status: &ClusterStatus) -> Vec<String> {
 }
 
 /// Returns the health status, without what the other notes say about single members.
-fn health_notes(status: &ClusterStatus, health: &Health) -> Vec<String> {
-    let members = status.members.iter();
-    let told = Vec::from_iter(members.flat_map(|it| it.alarms.iter().chain(&it.error)));
-    let is_told = |it: &Finding| match it.kind {
-        Kind::NoMajority | Kind::NotServing | Kind::Unreachable | Kind::Alarm => true,
-        // An earlier release tells no kinds.
-        _ => told.iter().any(|text| it.text.ends_with(*text)),
+fn health_notes(health: &Health) -> Vec<String> {
+    let is_told = |it: &Finding| {
+        matches!(
+            it.kind,
+            Kind::NoMajority | Kind::NotServing | Kind::Unreachable | Kind::Alarm
+        )
     };
-    let untold = findings(health).into_iter().filter(|it| !is_told(it));
-    Vec::from_iter(untold.map(|it| line(&it, "")).chain([headline(health)]))
+    let untold = health.findings.iter().filter(|it| !is_told(it));
+    Vec::from_iter(untold.map(|it| line(it, "")).chain([headline(health)]))
 }
 
 /// Says when the first certificate expires, and whose it is unless all expire on that day.
 fn expiry(status: &ClusterStatus) -> Option<String> {
     let mut days = BTreeMap::<_, Vec<_>>::new();
     for member in &status.members {
-        let time = Enforced::of(member).and_then(|it| it.certificate_expires);
-        if let Some((day, _)) = time.as_ref().and_then(|it| it.split_once('T')) {
+        let time = member
+            .enforces
+            .as_ref()
+            .and_then(|it| it.certificate_expires.as_ref());
+        if let Some((day, _)) = time.and_then(|it| it.split_once('T')) {
             days.entry(day.to_owned()).or_default().push(label(member));
         }
     }

@@ -55,7 +55,7 @@ pub(crate) struct Wait {
     changed: bool,
 
     /// For the playbook: the node has got another certificate or CA, so probes from before do not count
-    #[arg(long, alias = "anew", hide = true)]
+    #[arg(long, hide = true)]
     reprobe: bool,
 
     /// For the playbook: no more voters than this could fail before the change, so no more need to afterwards

@@ -14,7 +14,6 @@ use super::readiness::Waiting;
 use super::server::{Server, State, Trouble};
 use super::survey::{Broadcast, Place, Source, Survey, address_of};
 use crate::nsctl::failure::tls_hint;
-use crate::nsctl::health_status;
 
 /// The way to serve a further network. Binding a server to its address in that network would take it off the first one.
 const ALL_ADDRESSES_FIX: &str = "let it listen on all addresses of its machine. For a cluster, put `host = \"0.0.0.0\"` under \
@@ -559,7 +558,7 @@ fn complaints(health: &hearth_cli::Health) -> Vec<(String, bool)> {
         let sentence = it.text.split(". ").next().unwrap_or_default();
         (excerpt(&format!("{start}{sentence}")), it.is_error())
     };
-    Vec::from_iter(health_status::findings(health).into_iter().map(complaint))
+    Vec::from_iter(health.findings.iter().cloned().map(complaint))
 }
 
 /// Judges the answers to the broadcast, or their absence although there is a server for other machines.

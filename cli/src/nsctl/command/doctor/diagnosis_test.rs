@@ -359,13 +359,12 @@ fn programs_and_server_must_agree_about_tls() {
 fn an_unhealthy_cluster_is_reported_with_its_reason() {
     let mut state = server("a", "localhost");
     if let State::Serves(server) = &mut state {
+        let finding = serde_json::json!({"kind": "unreachable", "severity": "error", "text": "node 3 does not answer"});
         server.health = Some(Health {
-            healthy: false,
-            ready: Some(true),
+            ready: true,
             leader: Some(1),
-            alarms: vec![],
-            reason: Some("node 3 does not answer".into()),
-            more: BTreeMap::new(),
+            findings: vec![serde_json::from_value(finding).expect("a finding")],
+            ..Health::default()
         });
     }
     let survey = survey(vec![place(

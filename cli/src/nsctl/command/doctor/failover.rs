@@ -11,7 +11,6 @@ use super::finding::{Finding, excerpt};
 use super::hosts;
 use super::server::Server;
 use super::survey::{Place, Source, Survey};
-use crate::nsctl::floating;
 
 const MANUAL: &str = "docs/guides/client-failover.md compares the ways.";
 
@@ -98,8 +97,8 @@ pub(super) fn helper(place: &Place, server: &Server) -> Option<&'static str> {
 
 /// Returns the floating address of a server's cluster, if a node holds it.
 pub(super) fn floating_address(server: &Server) -> Option<IpAddr> {
-    let mut all = floating::members(server.status.as_ref()?);
-    all.find_map(|(_, it)| it.held.then_some(it.address))
+    let mut all = server.status.as_ref()?.floating_addresses();
+    all.find_map(|it| it.held.then_some(it.address))
 }
 
 fn members(server: &Server) -> &[MemberStatus] {
@@ -110,9 +109,8 @@ fn members(server: &Server) -> &[MemberStatus] {
 fn dependence(place: &Place, server: &Server) -> Option<Finding> {
     let (address, floating) = (&place.address, floating_address(server));
     let voter_count = members(server).iter().filter(|it| it.voter).count();
-    let candidates = server.status.iter().flat_map(floating::members);
-    let candidates =
-        candidates.filter(|(_, it)| Some(it.address) == floating && it.checked && !it.held);
+    let candidates = server.status.iter().flat_map(|it| it.floating_addresses());
+    let candidates = candidates.filter(|it| Some(it.address) == floating && it.checked && !it.held);
     let is_floating = floating.is_some_and(|it| place.ips.contains(&it));
     let (text, fix) = match floating {
         _ if voter_count < VOTER_COUNT_MIN => (

@@ -99,12 +99,9 @@ impl fmt::Display for Finding {
 /// Maximum number of characters of a text that a server or a registered name supplies.
 const EXCERPT_LEN_MAX: usize = 160;
 
-/// Returns a text of a stranger, cut to [`EXCERPT_LEN_MAX`] characters.
+/// Returns a text of a stranger, cut to [`EXCERPT_LEN_MAX`] bytes.
 pub(super) fn excerpt(text: &str) -> String {
-    match text.char_indices().nth(EXCERPT_LEN_MAX) {
-        Some((end, _)) => format!("{}…", text.get(..end).unwrap_or_default()),
-        None => text.to_owned(),
-    }
+    hearth_text::excerpt(text, EXCERPT_LEN_MAX).into_owned()
 }
 
 /// Returns the start of a list: up to `count_max` items, and the number of the others.
@@ -124,9 +121,5 @@ mod tests {
     fn a_long_list_is_cut_and_counted() {
         assert_eq!(some_of(&["a", "b"], 2), "a, b");
         assert_eq!(some_of(&["a", "b", "c", "d"], 2), "a, b and 2 more");
-        assert_eq!(
-            excerpt(&"ü".repeat(1000)).chars().count(),
-            EXCERPT_LEN_MAX + 1
-        );
     }
 }

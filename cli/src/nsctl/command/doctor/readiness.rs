@@ -6,14 +6,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 /// The distance from the Pyro port to the HTTP port in the settings that `cluster init` writes, as from 9090 to 9093.
 const HTTP_PORT_OFFSET: u16 = 3;
-
-/// Maximum number of bytes of a response that are read. A node sends less than a quarter of that.
-const RESPONSE_LEN_MAX: u64 = 4096;
 
 /// The reason why a running node keeps its Pyro port closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,21 +31,14 @@ pub(super) async fn ask(ips: &[IpAddr], pyro_port: u16, limit: Duration) -> Opti
 }
 
 async fn ask_at(address: SocketAddr) -> Option<Waiting> {
-    let mut stream = hearth_net::platform::connect(address).await.ok()?;
-    // With HTTP/1.0, the body has no chunks and ends with the connection.
-    let request = b"GET /readyz HTTP/1.0\r\n\r\n";
-    stream.write_all(request).await.ok()?;
-    let mut response = String::new();
-    let mut limited = stream.take(RESPONSE_LEN_MAX);
-    limited.read_to_string(&mut response).await.ok()?;
-    parse(&response)
+    let stream = hearth_net::platform::connect(address).await.ok()?;
+    let (status, body) = hearth_net::ask_readiness(stream).await.ok()?;
+    parse(status, &body)
 }
 
 /// Recognises a node that has not opened its Pyro port by its exact words, because other programs have a `/readyz` too.
-fn parse(response: &str) -> Option<Waiting> {
-    let (head, body) = response.split_once("\r\n\r\n")?;
-    let status = head.split(' ').nth(1)?;
-    if status != "503" {
+fn parse(status: u16, body: &str) -> Option<Waiting> {
+    if status != 503 {
         return None;
     }
     let reason = body.strip_prefix("not ready\nthis node ")?;
@@ -63,13 +52,13 @@ fn parse(response: &str) -> Option<Waiting> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
 
     use super::*;
 
     #[test]
     fn only_a_node_with_a_closed_pyro_port_counts_as_waiting() {
-        let parsed = |status, body| parse(&format!("HTTP/1.0 {status} X\r\na: b\r\n\r\n{body}\n"));
         let voter = "not ready\nthis node starts: it opens its storage, and waits for a majority of its cluster";
         let joiner = "not ready\nthis node starts: it joins its cluster, which needs a majority";
         let single = "not ready\nthis node starts: it opens its storage";
@@ -84,7 +73,7 @@ mod tests {
             (503, "not ready", None),
             (200, voter, None),
         ] {
-            assert_eq!(parsed(status, body), expected, "{status} {body}");
+            assert_eq!(parse(status, body), expected, "{status} {body}");
         }
     }
 
@@ -107,8 +96,8 @@ mod tests {
         let (listener, port) = http_port().await;
         let server = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.expect("a client");
-            let response = [b'x'; RESPONSE_LEN_MAX as usize];
-            stream.write_all(&response).await.expect("room");
+            let response = format!("HTTP/1.0 503 X\r\n\r\n{}", "x".repeat(20_000));
+            stream.write_all(response.as_bytes()).await.expect("room");
             // The connection stays open, so only the limit ends the reading.
             std::future::pending::<()>().await;
         });

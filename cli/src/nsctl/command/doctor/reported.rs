@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hearth_cli::{Address, ConnectOptions, NameHealth, NameServer, Record, RecordQuery};
+use hearth_cli::{Address, ConnectOptions, NameHealth, NameQuery, NameServer, Record};
 use tokio::time::timeout;
 
 use super::by_host::{self, FailedName};
 use super::finding::{Finding, excerpt, some_of};
 use super::survey::address_of;
 use crate::nsctl::output::counted;
-use crate::nsctl::records::{self, is_unsupported};
+use crate::nsctl::records::{self};
 
 /// The longest time for a list of names.
 pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(6);
@@ -31,7 +31,7 @@ pub(super) struct Reported {
 
 impl Reported {
     pub(super) async fn ask(address: &Address, options: &ConnectOptions) -> Self {
-        let (mut unhealthy, mut loopback) = (RecordQuery::default(), RecordQuery::default());
+        let (mut unhealthy, mut loopback) = (NameQuery::default(), NameQuery::default());
         unhealthy.health = Some(NameHealth::Unhealthy);
         loopback.is_loopback = true;
         let server = || NameServer::new(address.clone(), options.clone());
@@ -95,10 +95,10 @@ pub(super) fn some(names: &[String]) -> Option<(String, String)> {
 }
 
 /// Returns the records that `query` selects.
-async fn find(mut server: NameServer, query: &RecordQuery) -> Result<Vec<Record>, String> {
+async fn find(mut server: NameServer, query: &NameQuery) -> Result<Vec<Record>, String> {
     match timeout(LIST_TIMEOUT, records::find(&mut server, query)).await {
         Ok(Ok(found)) => Ok(found.into_values().collect()),
-        Ok(Err(error)) if is_unsupported(&error) => Ok(Vec::new()),
+        Ok(Err(hearth_cli::ClientError::NotHearth { .. })) => Ok(Vec::new()),
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err(format!(
             "no result within {} seconds",

@@ -390,10 +390,7 @@ impl Server {
             self.health = cluster.health().await.ok();
         }
         // Without a majority, a node of Hearth waits for one before it raises an exception.
-        let is_ready = self
-            .health
-            .as_ref()
-            .is_none_or(|health| health.ready != Some(false));
+        let is_ready = self.health.as_ref().is_none_or(|health| health.ready);
         let own = match is_ready {
             true => {
                 self.name_count = self.if_working(server.count().await)?;

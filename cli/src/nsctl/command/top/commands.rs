@@ -2,7 +2,7 @@
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, parser::ValueSource};
 
-use super::visible::{quoted, width};
+use super::visible::{is_plain, width};
 use crate::nsctl::session::{Place, Session};
 
 /// The ids of the shared options that name credentials. The HMAC key itself is never shown.
@@ -69,7 +69,12 @@ pub(super) fn nsctl(session: &Session, credentials: Credentials) -> Vec<String> 
 }
 
 /// Returns the lines of a command for a shell, each of at most `width_max` columns. All but the last end in a backslash.
+/// There are none if a word cannot be shown as it is, because the copied command would then be another one.
 pub(super) fn shell_lines(words: &[String], width_max: usize) -> Vec<String> {
+    if !words.iter().all(|word| is_plain(word)) {
+        return Vec::new();
+    }
+    let quoted = |word: &str| shlex::try_quote(word).expect("no zero byte").into_owned();
     let room = width_max.saturating_sub(2);
     let mut lines = Vec::new();
     let mut line = String::new();
@@ -101,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_shell_reads_the_lines_as_the_same_words() {
-        let long = "it's $HOME; 灯 `x` \\ \n".repeat(9);
+        let long = "it's $HOME; 灯 `x` \\ !".repeat(9);
         let words = ["printf", "%s|", "", "a b", &long, &"x".repeat(99), "-"].map(str::to_owned);
         for width_max in [20, 41, 80, 1000] {
             let lines = shell_lines(&words, width_max);
@@ -110,6 +115,9 @@ mod tests {
             let output = bash.args(["-c", &lines.join("\n")]).output().expect("bash");
             let printed = String::from_utf8_lossy(&output.stdout);
             assert_eq!(printed, words[2..].join("|") + "|", "{lines:?}");
+        }
+        for word in ["a\n", "a\0"] {
+            assert_eq!(shell_lines(&[word.to_owned()], 80), [""; 0]);
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Everything about one entry of a list, and the commands that act on it.
 
 use hearth_cli::{Change, MemberStatus, NS_PORT, NameHealth, Record};
+use hearth_text::toml_string;
 
 use super::reporter::Survey;
-use super::visible::python_string;
 use crate::nsctl::formats::fields::details;
 
 /// Maximum number of characters of one text in the details.
@@ -44,11 +44,12 @@ pub(super) fn of_name(survey: &Survey, name: &Record, nsctl: &[String]) -> Detai
 }
 
 /// Returns the expression by which a Python program gets a proxy for a name.
+/// Returns the call that makes a proxy. A string of TOML is one of Python too.
 fn python(survey: &Survey, name: &str) -> String {
     let ends_object = |it: char| it == '@' || it.is_whitespace() || it.is_control();
     if name.is_empty() || name.contains(ends_object) {
         // No URI can hold such a name.
-        return format!("Proxy(ns.lookup({}))", python_string(name));
+        return format!("Proxy(ns.lookup({}))", toml_string(name));
     }
     // An address would tie the program to one node of a cluster, which Pyro finds by itself at the usual port.
     let address = &survey.address;
@@ -56,7 +57,7 @@ fn python(survey: &Survey, name: &str) -> String {
         true => format!("PYRONAME:{name}"),
         false => format!("PYRONAME:{name}@{address}"),
     };
-    format!("Proxy({})", python_string(&uri))
+    format!("Proxy({})", toml_string(&uri))
 }
 
 pub(super) fn of_change(change: &Change, nsctl: &[String]) -> Details {
@@ -135,7 +136,7 @@ pub(super) fn of_node(survey: &Survey, node: &MemberStatus, nsctl: &[String]) ->
 
 /// Returns a command for each verb, if a command line can show and carry the name whole. A part of it may be another name.
 fn for_name(nsctl: &[String], verbs: &[&str], name: &str) -> Vec<Vec<String>> {
-    if name.contains('\0') || name.len() > DETAIL_LEN_MAX {
+    if name.len() > DETAIL_LEN_MAX {
         return Vec::new();
     }
     // A name may look like an option.
@@ -157,9 +158,9 @@ mod tests {
 
     #[test]
     fn commands_name_exactly_this_entry() {
-        let commands = |name| for_name(&["nsctl".to_owned()], &["remove"], name);
+        let commands = |name: &str| for_name(&["nsctl".to_owned()], &["remove"], name);
         assert_eq!(commands("a b"), [["nsctl", "remove", "a b"]]);
         assert_eq!(commands("--yes"), [["nsctl", "remove", "--", "--yes"]]);
-        assert!(commands("lab\0lamp").is_empty());
+        assert!(commands(&"x".repeat(DETAIL_LEN_MAX + 1)).is_empty());
     }
 }

@@ -1,9 +1,9 @@
 //! One search for names, call by call. In a large registry, a node answers a search for few names in many calls.
 //!
-//! A node of an earlier version, and a name server of Pyro, cannot search. They send their names, which are searched here.
+//! A name server of Pyro cannot search. It sends its names, which are searched here.
 
 use hearth_cli::{
-    ClientError, Filter, NAME_SERVER, NameHealth, NameServer, Record, RecordPage, RecordQuery,
+    ClientError, Filter, NAME_SERVER, NameHealth, NameQuery, NameServer, Record, RecordPage,
     Registry,
 };
 use hearth_search::{Search, SearchError};
@@ -34,8 +34,6 @@ pub(super) struct Finder {
     /// True while it looks at the names that begin with the first word.
     is_at_lead: bool,
     after: Option<String>,
-    /// False once the node has said that it cannot.
-    can_node_search: bool,
     pub(super) found: Names,
 }
 
@@ -52,7 +50,6 @@ impl Finder {
             search,
             count_max,
             after: None,
-            can_node_search: true,
             found: Names {
                 is_searching: true,
                 ..Names::default()
@@ -75,35 +72,16 @@ impl Finder {
 
     async fn page(&mut self, server: &mut NameServer) -> Result<RecordPage, ClientError> {
         let mut registry = Registry::on(server.connection().await?);
-        let (search, after) = (&self.search, self.after.as_deref());
-        let mut query = RecordQuery::default();
+        let mut query = NameQuery {
+            search: Some(self.text.clone()),
+            ..NameQuery::default()
+        };
         if self.is_at_lead {
-            query.names.prefix.clone_from(&search.lead);
+            query.prefix.clone_from(&self.search.lead);
         }
-        let mut limit = self.count_max as u32;
-        if self.can_node_search {
-            query.search = Some(self.text.clone());
-            match registry.records(&query, after, limit).await {
-                Err(ClientError::Unsupported { .. }) => self.can_node_search = false,
-                page => return page,
-            }
-            query.search = None;
-        }
-        query.names.regex.clone_from(&search.regex);
-        query.names.tags_all.clone_from(&search.tags_all);
-        query.names.tags_any.clone_from(&search.tags_any);
-        if search.needs_scan() || search.health.is_some() {
-            limit = NAME_COUNT_MAX as u32;
-        }
-        let mut page = registry.records(&query, after, limit).await?;
-        if search.needs_scan() || search.health.is_some() {
-            let names = &mut page.names;
-            names.retain(|found| {
-                may_match(search) && search.matches(&found.name, &found.uri, &found.metadata)
-            });
-            (page.total, page.total_is_exact) = (0, false);
-        }
-        Ok(page)
+        registry
+            .find(&query, self.after.as_deref(), self.count_max as u32)
+            .await
     }
 
     fn take(&mut self, page: RecordPage) {
@@ -157,7 +135,7 @@ impl Finder {
     }
 }
 
-/// Returns false if a search asks for a result of health checks, which a server that cannot search does not have.
+/// Returns false if a search asks for a result of health checks, which a name server of Pyro does not have.
 fn may_match(search: &Search) -> bool {
     let health = search.health.as_deref();
     health.is_none_or(|health| health == NameHealth::Unknown.as_str())

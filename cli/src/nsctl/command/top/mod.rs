@@ -90,7 +90,7 @@ impl Top {
         let nsctl = commands::nsctl(session, self.credentials);
         let state = State::new(nsctl, has_colours(), search, first);
         if self.once {
-            return Ok(once(state, reporter, session.format).await);
+            return Ok(once(state, reporter).await);
         }
         if is_json {
             return print_documents(state, reporter, self.interval).await;
@@ -110,9 +110,8 @@ impl Top {
 }
 
 /// Returns one view. The exit code is 1 if the search failed.
-async fn once(mut state: State, mut reporter: Reporter, format: Format) -> Outcome {
+async fn once(mut state: State, mut reporter: Reporter) -> Outcome {
     state.is_printed = true;
-    state.is_for_script = !io::stdout().is_terminal() || format == Format::Csv;
     let wishes = state.wishes();
     let names = reporter.names(&wishes.search, wishes.name_count).await;
     state.take(Report::Names(names), Instant::now());

@@ -6,7 +6,6 @@ use hearth_cli::{NameHealth, Record};
 use hearth_search::split_uri;
 
 use super::canvas::{Canvas, Column, Rows, Tone};
-use super::numbers::age;
 use super::state::{Pane, State};
 use super::visible::{excerpt, visible, width};
 
@@ -109,5 +108,6 @@ fn with_port(address: &str, column_width: u16) -> String {
 /// Returns the time since `time`, by the clocks of a node and of this machine.
 fn age_of(time: Option<&str>, now: SystemTime) -> Option<String> {
     let time = humantime::parse_rfc3339(time?).ok()?;
-    Some(age(now.duration_since(time).unwrap_or_default()))
+    let age = now.duration_since(time).unwrap_or_default();
+    Some(format!("{:#}", indicatif::HumanDuration(age)))
 }

@@ -1,7 +1,6 @@
 //! Asks the nodes: their status, the changes of names, and the names that a search finds. Goes to another endpoint
 //! or member when a node does not answer, and never gives up.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use hearth_cli::{
@@ -54,22 +53,11 @@ impl Survey {
         Self {
             at: Instant::now(),
             address,
-            status: ClusterStatus {
-                cluster: String::new(),
-                cluster_id: None,
-                answered_by: None,
-                leader: None,
-                term: 0,
-                members: Vec::new(),
-                more: BTreeMap::new(),
-            },
+            status: ClusterStatus::default(),
             health: Health {
                 healthy: true,
-                ready: None,
-                leader: None,
-                alarms: Vec::new(),
-                reason: None,
-                more: BTreeMap::new(),
+                ready: true,
+                ..Health::default()
             },
             news: News::default(),
         }
@@ -89,18 +77,12 @@ impl Survey {
 
     /// Returns the number of daemons that fail their health checks.
     pub(super) fn unhealthy_count(&self) -> u64 {
-        let health = self.status.more.get("name_health");
-        health
-            .and_then(|it| it["unhealthy_daemons"].as_u64())
-            .unwrap_or(0)
+        self.status.name_health.unhealthy_daemons
     }
 
     /// Returns a text that changes with the names and with their health.
     fn version(&self) -> Option<String> {
-        let health = self.status.more.get("name_health");
-        let changed = health
-            .and_then(|it| it["changed"].as_str())
-            .unwrap_or_default();
+        let changed = &self.status.name_health.changed;
         Some(format!("{} {changed}", self.applied()?))
     }
 
@@ -193,7 +175,7 @@ impl Reporter {
             tries_members: session.learns,
             server: None,
             trail,
-            has_majority: first.health.ready.unwrap_or(true),
+            has_majority: first.health.ready,
             version: first.version(),
         }
     }
@@ -304,7 +286,7 @@ impl Reporter {
             let error = match self.survey_current().await {
                 Ok(survey) => {
                     self.nodes.served();
-                    self.has_majority = survey.health.ready.unwrap_or(true);
+                    self.has_majority = survey.health.ready;
                     self.version = survey.version();
                     return Ok(survey);
                 }
@@ -424,11 +406,7 @@ pub(super) async fn survey(
         status => status?,
     };
     let health = Cluster::on(connection).health().await?;
-    let news = match follow(&mut Registry::on(connection), trail).await {
-        // An earlier version, which tells no changes.
-        Err(ClientError::NotHearth { .. }) => News::default(),
-        news => news?,
-    };
+    let news = follow(&mut Registry::on(connection), trail).await?;
     Ok(Survey {
         at: Instant::now(),
         address,

@@ -15,7 +15,7 @@ use super::names::draw_names;
 use super::numbers::{bytes, count};
 use super::state::{Overlay, Pane, State};
 use super::visible::{excerpt, visible, width, wrapped};
-use crate::nsctl::health_status::{findings, is_pending, is_ready, key};
+use crate::nsctl::health_status::is_pending;
 use crate::nsctl::members::{MemberState, address_cell};
 use crate::nsctl::output::counted;
 
@@ -174,8 +174,8 @@ fn draw_health(state: &State, canvas: &mut Canvas<'_>) {
         canvas.line(&text, tone_of(state, Tone::Good));
         return;
     }
-    let reason = health.reason.as_deref().unwrap_or("no reason given");
-    let text = match findings(health).first().map(|it| it.kind) {
+    let reason = &health.reason;
+    let text = match health.findings.first().map(|it| it.kind) {
         Some(Kind::NoMajority) => format!("! {}", reason.replacen("no majority", "NO MAJORITY", 1)),
         _ => format!("! NOT HEALTHY: {margin}; {reason}"),
     };
@@ -189,26 +189,20 @@ fn draw_health(state: &State, canvas: &mut Canvas<'_>) {
     }
 }
 
-/// Says how many voters are ready, and how many more may fail. Only nodes of early releases leave the counting to `nsctl`.
+/// Says how many voters are ready, and how many more may fail.
 fn margin(members: &[MemberStatus], health: &hearth_cli::Health) -> String {
-    let voters = || members.iter().filter(|member| member.voter);
-    let voter_count = voters().count();
-    let ready_count =
-        key(health, "voters_ready").unwrap_or(voters().filter(|it| is_ready(it)).count());
-    let spare_count = ready_count.checked_sub(voter_count / 2 + 1);
+    let (voter_count, ready_count) = (health.voters, health.voters_ready);
     let node = match voter_count < members.len() {
         true => "voting node",
         false => "node",
     };
     let nodes = format!("{ready_count} of {voter_count} {node}s");
-    match spare_count.map(|it| key(health, "may_fail").unwrap_or(it)) {
+    match health.may_fail {
         _ if voter_count == 1 => format!("single {node}; it must not fail"),
-        None => format!("{nodes} ready, too few"),
-        Some(_) if is_pending(health) => {
-            format!("{nodes}; not yet known how many may fail")
-        }
-        Some(0) => format!("{nodes}; none may fail"),
-        Some(spare_count) => format!("{nodes}; {spare_count} may fail"),
+        _ if ready_count <= voter_count / 2 => format!("{nodes} ready, too few"),
+        _ if is_pending(health) => format!("{nodes}; not yet known how many may fail"),
+        0 => format!("{nodes}; none may fail"),
+        spare_count => format!("{nodes}; {spare_count} may fail"),
     }
 }
 
@@ -278,28 +272,25 @@ fn draw_nodes(state: &State, canvas: &mut Canvas<'_>) {
 /// Returns the cells of a node, in the order of [`NODE_COLUMNS`].
 fn node_cells(state: &State, member: &MemberStatus) -> Vec<String> {
     let is_raw = state.is_raw;
-    let more = |key: &str| member.more.get(key).and_then(serde_json::Value::as_u64);
     let address = address_cell(member, &state.survey.status, &state.survey.address);
     let role = match (member.role, member.voter) {
         (Some(role), _) => role.to_string(),
         (None, true) => "voter".to_owned(),
         (None, false) => "learner".to_owned(),
     };
-    let state_cell = match state.is_for_script {
-        true => state_text_for_script(member),
-        false => state_text(member),
-    };
     vec![
         member.id.to_string(),
         visible(address.unwrap_or("?"), 60),
         role,
         if member.voter { "yes" } else { "no" }.to_owned(),
-        or_unknown(more("term"), is_raw),
+        or_unknown(member.term, is_raw),
         or_unknown(member.last_applied, is_raw),
         or_unknown(member.lag.filter(|_| member.reachable), is_raw),
-        more("disk_free").map_or_else(|| "-".to_owned(), |free| bytes(free, is_raw)),
+        member
+            .disk_free
+            .map_or_else(|| "-".to_owned(), |free| bytes(free, is_raw)),
         visible(member.version.as_deref().unwrap_or("-"), 20),
-        state_cell,
+        state_text(member),
     ]
 }
 
@@ -309,16 +300,6 @@ fn state_text(member: &MemberStatus) -> String {
     match member.alarms.len() {
         0 => state.to_string(),
         alarm_count => format!("{state}, {}", counted(alarm_count, "alarm")),
-    }
-}
-
-/// Returns a node's state in the words that scripts read, which must not change.
-fn state_text_for_script(member: &MemberStatus) -> String {
-    match (member.reachable, member.ready, member.alarms.len()) {
-        (false, ..) => "no answer".to_owned(),
-        (_, Some(false), _) => "not ready".to_owned(),
-        (_, _, 0) => "ok".to_owned(),
-        (_, _, alarm_count) => counted(alarm_count, "alarm"),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
-use hearth_cli::{Change, Record};
+use hearth_cli::{Change, Health, Record};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use serde_json::{Value as Json, json};
@@ -50,12 +50,18 @@ fn survey(news: News) -> Survey {
     ];
     let status =
         json!({"cluster": "lab", "answered_by": 2, "leader": 1, "term": 7, "members": members});
-    let health = json!({"healthy": true, "ready": true, "leader": 1});
     Survey {
         at: Instant::now(),
         address: "host2:9090".to_owned(),
         status: serde_json::from_value(status).expect("a status"),
-        health: serde_json::from_value(health).expect("a health"),
+        health: Health {
+            healthy: true,
+            ready: true,
+            leader: Some(1),
+            voters: 3,
+            voters_ready: 2,
+            ..Health::default()
+        },
         news,
     }
 }
@@ -71,7 +77,7 @@ fn change(number: usize, name: &str) -> Change {
 }
 
 fn found(names: &[&str]) -> Names {
-    let changed_at = SystemTime::now() - Duration::from_secs(9000);
+    let changed_at = SystemTime::now() - Duration::from_secs(11_000);
     let found = |name: &&str| {
         let record = serde_json::json!({
             "name": name,
@@ -79,6 +85,7 @@ fn found(names: &[&str]) -> Names {
             "metadata": [format!("tag{name}")],
             "revision": "5.0",
             "created": "4.0",
+            "health": "unknown",
             "changed_at": humantime::format_rfc3339_seconds(changed_at).to_string(),
         });
         serde_json::from_value::<Record>(record).expect("a record")
@@ -157,12 +164,12 @@ fn each_size_shows_what_matters() {
             "ADDRESS",
             "VERSION",
             "81,552",
-            "12 GB",
+            "12.35 GB",
             "unreachable",
             "12,431 names",
             "lab.lamp     h:1 ",
             "taglab.lamp",
-            " 2 h ",
+            " 3h ",
             "register lab.shutter",
             "q quit",
         ],
@@ -189,7 +196,7 @@ fn hostile_names_are_shown_as_text_everywhere() {
     let names = [&HOSTILE[..], &[long.as_str()]].concat();
     let mut state = state(&names);
     for (width, height) in [(80, 24), (40, 20), (160, 50)] {
-        assert_has(&shown(&state, width, height), &["␛[2J"]);
+        assert_has(&shown(&state, width, height), &[r"\u{1b}[2J"]);
     }
     for _ in &names {
         press(&mut state, KeyCode::Enter);
@@ -347,6 +354,10 @@ fn the_headline_says_how_many_nodes_may_fail() {
         };
         let mut state = state(&[]);
         state.survey.status.members = (1..).zip(nodes.chars()).map(node).collect();
+        let count = |kind| nodes.matches(kind).count();
+        let health = &mut state.survey.health;
+        (health.voters, health.voters_ready) = (count('v') + count('d'), count('v'));
+        health.may_fail = health.voters_ready.saturating_sub(health.voters / 2 + 1);
         assert_has(&shown(&state, 80, 24)[..1], &[expected]);
     }
 }
@@ -359,14 +370,14 @@ fn a_dead_node_has_no_lag_and_no_port() {
 }
 
 #[test]
-fn a_person_gets_the_states_of_cluster_status_and_a_script_keeps_its_own() {
+fn the_states_are_those_of_cluster_status() {
     let catching_up = json!({"reachable": false, "ready": false, "received_bytes": 4096});
-    for (facts, for_person, for_script) in [
-        (json!({}), "ready", "ok"),
-        (json!({"alarms": ["disk"]}), "ready, 1 alarm", "1 alarm"),
-        (json!({"ready": false}), "not ready", "not ready"),
-        (json!({"reachable": false}), "unreachable", "no answer"),
-        (catching_up, "not ready", "no answer"),
+    for (facts, expected) in [
+        (json!({}), "ready"),
+        (json!({"alarms": ["disk"]}), "ready, 1 alarm"),
+        (json!({"ready": false}), "not ready"),
+        (json!({"reachable": false}), "unreachable"),
+        (catching_up, "not ready"),
     ] {
         let mut node = member(1, Some("follower"));
         for (key, value) in facts.as_object().expect("an object") {
@@ -374,12 +385,9 @@ fn a_person_gets_the_states_of_cluster_status_and_a_script_keeps_its_own() {
         }
         let mut state = state(&[]);
         state.survey.status.members = vec![serde_json::from_value(node).expect("a member")];
-        for (is_for_script, expected) in [(false, for_person), (true, for_script)] {
-            state.is_for_script = is_for_script;
-            let lines = shown(&state, 100, 40);
-            let (_, cell) = lines[3].split_once("0.1.0").expect("a version");
-            assert_eq!(cell.trim(), expected, "{facts}");
-        }
+        let lines = shown(&state, 100, 40);
+        let (_, cell) = lines[3].split_once("0.1.0").expect("a version");
+        assert_eq!(cell.trim(), expected, "{facts}");
     }
 }
 
@@ -388,7 +396,9 @@ fn no_majority_comes_first() {
     let mut state = state(&[]);
     let mut next = survey(News::default());
     next.health.healthy = false;
-    next.health.reason = Some("no majority: 1 of 3 voters can be reached".to_owned());
+    next.health.reason = "no majority: 1 of 3 voters can be reached".to_owned();
+    let finding = json!({"kind": "no_majority", "severity": "error", "text": next.health.reason});
+    next.health.findings = vec![serde_json::from_value(finding).expect("a finding")];
     state.take(Report::Survey(Box::new(next)), Instant::now());
     let lines = shown(&state, 80, 24);
     assert_eq!(lines[0], "! NO MAJORITY: 1 of 3 voters can be reached");

@@ -105,8 +105,6 @@ pub(super) struct State {
     pub(super) has_colours: bool,
     /// True if nobody can press a key, because the view is printed once.
     pub(super) is_printed: bool,
-    /// True if a script may read the view, because it goes to a file or pipe, or is CSV.
-    pub(super) is_for_script: bool,
     pub(super) survey: Survey,
     pub(super) rate: Option<Rate>,
     pub(super) names: Names,
@@ -144,7 +142,6 @@ impl State {
             nsctl,
             has_colours,
             is_printed: false,
-            is_for_script: false,
             rate: None,
             names: Names::default(),
             search_fault: None,

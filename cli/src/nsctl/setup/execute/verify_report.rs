@@ -11,8 +11,7 @@ use super::manual_steps::{ManualStep, ManualSteps};
 use super::update_report::UpdateReport;
 use crate::nsctl::exit_code::{EXIT_CONFLICT, EXIT_DENIED};
 use crate::nsctl::failure::Failure;
-use crate::nsctl::floating;
-use crate::nsctl::health_status::{self, PROBE_TIMEOUT, findings, is_ready, key, line};
+use crate::nsctl::health_status::{self, PROBE_TIMEOUT, line};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::setup::observe::founder::has_outgrown_founder;
 use crate::nsctl::setup::observe::members::{MemberComparison, Problems};
@@ -126,8 +125,7 @@ impl VerifyReport {
     ) -> Self {
         let root = &cluster.root;
         // Starting keepalived while another machine has the floating address would take it from a server that programs use.
-        let is_address_taken =
-            left_undone.taken_address.is_some() || key(&health, "address_taken") == Some(true);
+        let is_address_taken = left_undone.taken_address.is_some() || health.address_taken;
         let comparison = MemberComparison::new(cluster, status, is_address_taken);
         let actions = Actions::new(comparison.states, is_address_taken);
 
@@ -146,7 +144,7 @@ impl VerifyReport {
         }
 
         // The nodes miss a machine that has the address and drops their connections. Only `apply` finds that one, by ARP.
-        let has_holder = floating::members(status).any(|(_, floating)| floating.held);
+        let has_holder = status.floating_addresses().any(|floating| floating.held);
         if actions.has(Action::StartKeepalived) && !has_holder {
             let warning = "no member has the floating address. Before you start keepalived by hand, make sure that no other machine \
                            has it; `nsctl cluster apply` checks that";
@@ -155,7 +153,7 @@ impl VerifyReport {
 
         let mut steps = ManualSteps::new(root, &comparison.dirs, &actions);
         steps.steps.push(ManualStep::verify(root));
-        let findings = findings(&health);
+        let findings = health.findings.clone();
         Self {
             hosts: comparison.problems,
             warnings,
@@ -330,7 +328,7 @@ fn is_unsettled(status: &ClusterStatus, findings: &[Finding]) -> bool {
     let means_not_ready = |finding: &Finding| {
         finding.kind == Kind::NotReady || finding.is_error() && !finding.is_alarm()
     };
-    !awaited.all(is_ready) || findings.iter().any(means_not_ready)
+    !awaited.all(|member| member.ready) || findings.iter().any(means_not_ready)
 }
 
 #[cfg(test)]
@@ -339,25 +337,38 @@ mod tests {
 
     #[test]
     fn a_bad_health_status_lists_each_reason_once() {
-        let cases: [(&str, &[&str], &[&str]); 4] = [
-            ("no leader", &[], &["reason: no leader"]),
-            ("full; act", &["full; act"], &["alarm: full; act"]),
-            ("late", &["a note"], &["reason: late", "alarm: a note"]),
+        let cases: [(&[_], &[&str]); 3] = [
             (
-                "late; gone; full; old",
-                &["full", "old"],
-                &["reason: late; gone", "alarm: full", "alarm: old"],
+                &[("not_serving", "error", "no leader")],
+                &["reason: no leader"],
+            ),
+            (&[("alarm", "error", "full; act")], &["alarm: full; act"]),
+            (
+                &[
+                    ("not_serving", "error", "late"),
+                    ("other", "warning", "a note"),
+                ],
+                &["reason: late", "alarm: a note"],
             ),
         ];
-        for (reason, alarms, lines) in cases {
-            let health = json!({"healthy": false, "reason": reason, "alarms": alarms});
-            let health: Health = serde_json::from_value(health).unwrap();
+        for (findings, lines) in cases {
+            let finding = |(kind, severity, text): &(&str, &str, &str)| {
+                serde_json::from_value(json!({"kind": kind, "severity": severity, "text": text}))
+                    .unwrap()
+            };
             let report = VerifyReport {
-                findings: findings(&health),
-                health: Some(health),
+                findings: findings.iter().map(finding).collect(),
+                health: Some(Health::default()),
                 ..VerifyReport::default()
             };
-            let expected = [&["", "not healthy"], lines].concat();
+            let expected = [
+                &[
+                    "",
+                    "not healthy; voters ready: 0 of 0; that is not a majority",
+                ],
+                lines,
+            ]
+            .concat();
             assert_eq!(report.health_lines(), expected);
         }
     }

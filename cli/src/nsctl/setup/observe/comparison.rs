@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use hearth_admin::proof::KEY_COUNT_MAX;
-use hearth_cli::{ClusterStatus, MemberStatus};
+use hearth_cli::{ClusterStatus, Enforced, MemberStatus};
 use hearth_settings::running::{Digests, Running, digest_of_file, is_for_first_start};
 use hearth_text::Secrets;
-use serde::Deserialize;
 
 use super::founder::{INITIAL_CLUSTER, withholds_votes};
-use crate::nsctl::members::Enforced;
+use crate::nsctl::members::has_keys;
 use crate::nsctl::setup::spec::document::Document;
 use crate::nsctl::setup::spec::files::{
     ACCESS_TOML, ADMIN, CLUSTER_KEY, HEARTHD_TOML, read_access_rules, read_bytes,
@@ -45,14 +44,14 @@ impl Comparison {
         };
         comparison.compare_role(member, host, status);
         let sources = settings.sources();
-        let running = running_settings(member);
-        match &running {
+        let running = &member.settings;
+        match running {
             Some(running) => {
                 let withholds_votes = withholds_votes(status, member);
                 comparison.compare_settings(running, &sources.digests(), withholds_votes);
             }
             None => comparison.add_problem(
-                "does not report its settings and certificates: it is starting, or runs a version before 0.5.0",
+                "does not report its settings and certificates: it is starting or stopping",
             ),
         }
         for (key, file) in sources.named_files() {
@@ -136,15 +135,13 @@ impl Comparison {
             self.add_problem(format!("does not answer: {reason}"));
             return None;
         }
-        let enforced = Enforced::of(member);
+        let enforced = member.enforces.as_ref();
         if enforced.is_none() {
-            self.add_problem(
-                "does not report its rules and keys: it is starting, or runs a version before 0.4.0",
-            );
-        } else if member.ready == Some(false) {
+            self.add_problem("does not report its rules and keys: it is starting or stopping");
+        } else if !member.ready {
             self.add_problem("runs, but cannot serve; `nsctl cluster health` says why");
         }
-        enforced
+        enforced.cloned()
     }
 
     fn compare_role(&mut self, member: &MemberStatus, host: &Host, status: &ClusterStatus) {
@@ -190,11 +187,6 @@ impl Comparison {
     }
 }
 
-/// Returns the digests that a member reports of its settings and files. Releases before 0.5.0 report none.
-pub(crate) fn running_settings(member: &MemberStatus) -> Option<Running> {
-    Running::deserialize(member.more.get("settings")?).ok()
-}
-
 /// Returns the keys in which `wanted` differs from what a node has started with, apart from those that only a first start reads.
 ///
 /// The list of founders counts too if the node `withholds_votes` because of it.
@@ -215,13 +207,16 @@ pub(super) fn pending_settings(
 
 /// Returns true if a member has its HMAC key from its environment or command line, where no directory shows it.
 pub(crate) fn has_external_hmac_key(member: &MemberStatus) -> bool {
-    running_settings(member).is_some_and(|running| running.overridden.contains_key("key"))
+    member
+        .settings
+        .as_ref()
+        .is_some_and(|running| running.overridden.contains_key("key"))
 }
 
 /// Returns a problem if a member has no HMAC key while another has one, or if another key is at least as common as its own.
 pub(crate) fn hmac_key_problem(status: &ClusterStatus, member: &MemberStatus) -> Option<String> {
     // The fingerprint is empty for a member without a key.
-    let fingerprint_of = |member: &MemberStatus| Enforced::of(member)?.hmac_key;
+    let fingerprint_of = |member: &MemberStatus| member.enforces.as_ref()?.hmac_key.clone();
     let own = fingerprint_of(member)?;
     let all: Vec<String> = status.members.iter().filter_map(fingerprint_of).collect();
     let count = |key: &String| all.iter().filter(|other| *other == key).count();
@@ -238,5 +233,5 @@ fn enforces_rules(enforced: &Enforced, file: &Path) -> bool {
 fn enforces_keys(enforced: &Enforced, file: &Path, status: &ClusterStatus) -> bool {
     let content = read_bytes(file).unwrap_or_default();
     let secrets = Secrets::parse(&content, KEY_COUNT_MAX);
-    secrets.is_ok_and(|secrets| enforced.has_keys(&secrets.listed, status))
+    secrets.is_ok_and(|secrets| has_keys(enforced, &secrets.listed, status))
 }

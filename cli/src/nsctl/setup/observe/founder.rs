@@ -5,8 +5,6 @@
 //! tell when that is, because `cluster.toml` may list further voters before the founder has ever run.
 
 use hearth_cli::{ClusterStatus, MemberStatus};
-use hearth_settings::running::Running;
-use serde::Deserialize;
 use toml::Value;
 
 use super::views::AdminClient;
@@ -42,9 +40,7 @@ pub(crate) fn withholds_votes(status: &ClusterStatus, member: &MemberStatus) -> 
 }
 
 fn was_started_alone(member: &MemberStatus) -> Option<bool> {
-    let started = Running::deserialize(member.more.get("settings")?)
-        .ok()?
-        .started?;
+    let started = member.settings.as_ref()?.started.as_ref()?;
     // A node reports only digests of its settings.
     let list = Value::from(vec![member.peer_addr.clone()?]);
     let alone = Document::parse(&format!("{INITIAL_CLUSTER} = {list}")).ok()?;

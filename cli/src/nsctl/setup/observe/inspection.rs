@@ -4,13 +4,11 @@ use std::path::Path;
 
 use hearth_cli::MemberStatus;
 
-use super::comparison::{hmac_key_problem, pending_settings, running_settings};
+use super::comparison::{hmac_key_problem, pending_settings};
 use super::facts::{HostFacts, KeepalivedFacts};
 use super::founder::withholds_votes;
 use super::state::{HostState, Keepalived, Membership, Process, RestartReason};
 use super::views::{View, Views};
-use crate::nsctl::floating;
-use crate::nsctl::health_status::is_ready;
 use crate::nsctl::setup::render::expected_files::{ExpectedFiles, digest};
 use crate::nsctl::setup::render::host_dir::HostDir;
 use crate::nsctl::setup::render::keepalived::digest::digest_in;
@@ -99,9 +97,10 @@ impl Inspection<'_> {
             // For a voter, take only its own view, which also shows that it answers the administrator.
             if let Some(member) = view.member_on(self.host())
                 && (self.host().is_learner || view.is_from(member))
-                && is_ready(member)
+                && member.reachable
+                && member.ready
                 && hmac_key_problem(&view.status, member).is_none()
-                && let Some(running) = running_settings(member)
+                && let Some(running) = &member.settings
             {
                 return running.started == running.on_disk;
             }
@@ -207,9 +206,9 @@ impl Inspection<'_> {
         let facts = &self.facts;
         let mut reasons = Vec::new();
         let reachable_member = self.member().filter(|member| member.reachable);
-        if let Some(running) = reachable_member.and_then(running_settings) {
+        if let Some(running) = reachable_member.and_then(|member| member.settings.as_ref()) {
             let wanted = self.dir.settings.sources().digests();
-            let keys = pending_settings(&running, &wanted, self.withholds_votes());
+            let keys = pending_settings(running, &wanted, self.withholds_votes());
             reasons.extend(keys.into_iter().map(RestartReason::Setting));
         } else if facts.was_interrupted || outdated_files.iter().any(|name| name == HEARTHD_TOML) {
             reasons.push(RestartReason::UnknownSettings);
@@ -237,7 +236,9 @@ impl Inspection<'_> {
         }
         // The node reports the digest that keepalived's checks send, which shows whether keepalived has loaded the file.
         let text = String::from_utf8_lossy(conf);
-        let loaded = self.member().and_then(floating::file_digest);
+        let loaded = self
+            .member()
+            .and_then(|member| Some(&member.floating.as_ref()?.file));
         let has_loaded = loaded.is_none_or(|loaded| loaded == digest_in(&text).unwrap_or_default());
         if has_file && has_loaded {
             Keepalived::Current
@@ -254,9 +255,9 @@ pub(super) fn membership(view: &View, member: Option<&MemberStatus>) -> Membersh
     let Some(member) = member else {
         return Membership::NotMember;
     };
-    if !is_ready(member) {
+    if !member.reachable || !member.ready {
         Membership::NotReady
-    } else if member.voter && !view.may_stop(member) {
+    } else if member.voter && !view.health.may_stop.contains(&member.id) {
         Membership::Essential
     } else {
         Membership::Redundant

@@ -1,6 +1,5 @@
 //! Detects that another run of `apply` holds the lock on the hosts. `apply.yml` takes, renews and releases that lock.
 
-use super::comparison::running_settings;
 use super::facts::HostFacts;
 use super::record::PULL_HINT;
 use super::views::Views;
@@ -42,7 +41,10 @@ pub(crate) fn check_not_locked(hosts: &[HostFacts], views: &Views) -> Result<(),
         let lock = ForeignLock::parse(facts.lock.as_ref(), facts.last_run.as_ref());
         locks.extend(lock);
     }
-    for running in views.members().filter_map(running_settings) {
+    for running in views
+        .members()
+        .filter_map(|member| member.settings.as_ref())
+    {
         let files = &running.contents;
         let lock = ForeignLock::parse(files.get("locked"), files.get("applied"));
         locks.extend(lock);

@@ -7,7 +7,6 @@ use hearth_cli::{ClusterStatus, MemberStatus};
 use super::comparison::{Comparison, has_external_hmac_key, hmac_key_problem};
 use super::state::{HostState, Keepalived, Process, RestartReason};
 use super::views::take_member_on;
-use crate::nsctl::floating;
 use crate::nsctl::members::label;
 use crate::nsctl::setup::render::host_dir::HostDir;
 use crate::nsctl::setup::render::keepalived::digest::digest_in;
@@ -57,8 +56,7 @@ impl MemberComparison {
                 // A node that has not been restarted for a new floating address still reports on the old one.
                 if !is_address_taken
                     && !comparison.is_pending("floating-address")
-                    && let Some(problem) =
-                        keepalived_problem(status, member, &root.join(&host.name))
+                    && let Some(problem) = keepalived_problem(member, &root.join(&host.name))
                 {
                     comparison.add_problem(problem);
                     state.keepalived = Keepalived::Off;
@@ -126,18 +124,14 @@ fn compare_unlisted(root: &Path, member: &MemberStatus, status: &ClusterStatus) 
 }
 
 /// Returns a problem if keepalived does not check a voter, or checks it with another file than the one in `dir`.
-fn keepalived_problem(
-    status: &ClusterStatus,
-    member: &MemberStatus,
-    dir: &Path,
-) -> Option<&'static str> {
-    let (_, floating) = floating::members(status).find(|(other, _)| other.id == member.id)?;
+fn keepalived_problem(member: &MemberStatus, dir: &Path) -> Option<&'static str> {
+    let floating = member.floating.as_ref()?;
     if !floating.checked {
         return Some("keepalived does not check it, so the floating address cannot move there");
     }
     let content = read_bytes(&dir.join(KEEPALIVED_CONF)).ok()?;
     let text = String::from_utf8_lossy(&content);
-    if floating::file_digest(member)? == digest_in(&text).unwrap_or_default() {
+    if floating.file == digest_in(&text).unwrap_or_default() {
         return None;
     }
     Some("keepalived does not run the keepalived.conf of its directory")

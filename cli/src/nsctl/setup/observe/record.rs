@@ -9,7 +9,6 @@ use std::time::SystemTime;
 use hearth_cli::MemberStatus;
 use hearth_text::TextFile;
 
-use super::comparison::running_settings;
 use crate::nsctl::failure::{Failure, failed};
 use crate::nsctl::setup::render::transaction::{self, Edit};
 use crate::nsctl::setup::spec::files::{ADMIN, FILE_LEN_MAX, PUBLIC_MODE};
@@ -74,7 +73,7 @@ impl Record {
     }
 }
 
-/// Returns the line of the last run on a member's host. Releases before 0.7.0 do not report it.
+/// Returns the line of the last run on a member's host.
 pub(crate) fn last_run(member: &MemberStatus) -> Option<String> {
-    running_settings(member)?.contents.remove("applied")
+    member.settings.as_ref()?.contents.get("applied").cloned()
 }

@@ -11,7 +11,6 @@ use super::state::{HostState, Process};
 use super::task_results::TaskResults;
 use super::views::{View, Views};
 use crate::nsctl::failure::Failure;
-use crate::nsctl::floating;
 use crate::nsctl::setup::render::expected_files::ExpectedFiles;
 use crate::nsctl::setup::render::update::RenderedCluster;
 use crate::nsctl::setup::spec::host::Host;
@@ -216,9 +215,9 @@ impl<'a> Survey<'a> {
             .views
             .all
             .iter()
-            .flat_map(|view| floating::members(&view.status))
-            .filter(|(_, floating)| floating.held)
-            .map(|(_, floating)| floating.address.to_string())
+            .flat_map(|view| view.status.floating_addresses())
+            .filter(|floating| floating.held)
+            .map(|floating| floating.address.to_string())
             .collect();
         let all_facts = || self.inspections.iter().map(|inspection| &inspection.facts);
         let member_has_it = held.iter().any(|address| address == wanted);

@@ -10,13 +10,17 @@ use hearth_cli::{
 use tokio::task::JoinSet;
 
 use crate::nsctl::failure::{Failure, failed};
-use crate::nsctl::health_status::{PROBE_TIMEOUT, findings, is_pending, is_ready, key, poll};
+use crate::nsctl::health_status::{PROBE_TIMEOUT, is_pending, poll};
+use crate::nsctl::members::label;
 use crate::nsctl::session::{ENDPOINT_TIMEOUT, Place, Session};
 use crate::nsctl::setup::spec::files::{ADMIN, NSCTL_TOML, OLD_NSCTL_TOML};
 use crate::nsctl::setup::spec::host::Host;
 
 /// The longest wait for one answer. A voter takes some seconds to give up on a member that is silent.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The versions that the releases without peer protocol 8 report. Those before 0.4.0 all call themselves 0.1.0.
+const VERSIONS_TOO_OLD: [&str; 4] = ["0.1.0", "0.4.0", "0.5.0", "0.6.0"];
 
 /// The cluster as one voter sees it.
 pub(crate) struct View {
@@ -49,7 +53,7 @@ impl View {
     /// Returns how many more voters are ready than a majority needs, or `None` without a majority. Probes do not count.
     pub(crate) fn spare_voters(&self) -> Option<usize> {
         self.health.leader?;
-        let ready_count = self.voters().filter(|voter| is_ready(voter)).count();
+        let ready_count = self.voters().filter(|voter| voter.ready).count();
         let majority = self.voters().count() / 2 + 1;
         ready_count.checked_sub(majority)
     }
@@ -66,35 +70,10 @@ impl View {
         let is_relevant = |finding: &Finding| {
             finding.kind == Kind::Connection || finding.kind == Kind::Disk && finding.is_pending()
         };
-        if findings(&self.health).iter().any(is_relevant)
-            && let Some(may_fail) = key(&self.health, "may_fail")
-        {
-            return may_fail;
+        if self.health.findings.iter().any(is_relevant) {
+            return self.health.may_fail;
         }
         self.spare_voters().unwrap_or_default()
-    }
-
-    /// Returns the ids of the voters that may stop. Releases before 0.7.0 do not report these.
-    pub(crate) fn reported_may_stop(&self) -> Option<Vec<u64>> {
-        key(&self.health, "may_stop")
-    }
-
-    /// Returns true if the cluster works as well without this voter.
-    pub(crate) fn may_stop(&self, voter: &MemberStatus) -> bool {
-        if let Some(ids) = self.reported_may_stop() {
-            return ids.contains(&voter.id);
-        }
-        // Decide here for an earlier release. It counts a voter with a full disk as ready, but that one cannot replace a sound one.
-        let has_full_disk = |member: &MemberStatus| {
-            let mut alarms = member.alarms.iter();
-            alarms.any(|alarm| alarm.contains(" full: "))
-        };
-        let mut unfit_count = 0;
-        if !has_full_disk(voter) {
-            let ready = self.voters().filter(|other| is_ready(other));
-            unfit_count = ready.filter(|other| has_full_disk(other)).count();
-        }
-        self.confirmed_spare_voters() > unfit_count || self.has_majority() && !is_ready(voter)
     }
 }
 
@@ -105,6 +84,8 @@ pub(crate) struct Views {
     /// Why the other voters have not answered.
     errors: Vec<String>,
     has_timed_out: bool,
+    /// Why this release cannot join the cluster node by node.
+    pub(crate) too_old: Option<String>,
     /// The number of voters that only `nsctl.toml.old` has reached.
     old_config_count: usize,
 }
@@ -193,12 +174,25 @@ impl AdminClient {
                     answered.push(endpoint);
                 }
                 Err(error) => {
+                    if matches!(error, ClientError::Unsupported { .. }) {
+                        views.too_old = Some(error.to_string());
+                    }
                     views.has_timed_out |= error.is_timeout();
                     views.errors.push(format!("{endpoint}: {error}"));
                 }
             }
         }
         views.errors.sort();
+        let is_too_old = |member: &&MemberStatus| {
+            member
+                .version
+                .as_deref()
+                .is_some_and(|it| VERSIONS_TOO_OLD.contains(&it))
+        };
+        let old_member = views.members().find(is_too_old).map(label);
+        if let Some(member) = old_member {
+            views.too_old = Some(format!("{member} runs a release before 0.7.0"));
+        }
         if let Some(old) = &self.old {
             for answer in ask_endpoints(old, &answered).await {
                 if let Ok(view) = answer.view {

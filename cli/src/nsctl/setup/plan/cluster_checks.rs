@@ -2,6 +2,7 @@
 
 use super::actions::{Action, Actions};
 use super::host_checks;
+use crate::nsctl::failure::UPGRADE_HINT;
 use crate::nsctl::setup::observe::comparison::has_external_hmac_key;
 use crate::nsctl::setup::observe::founder::withholds_votes;
 use crate::nsctl::setup::observe::inspection::Inspection;
@@ -29,6 +30,11 @@ pub(super) fn check(
     rejoin: bool,
 ) -> Findings {
     let mut findings = Findings::default();
+    if let Some(cause) = &survey.views.too_old {
+        // A voter that was restarted with this release could not rejoin.
+        findings.refusals.push(format!("{cause}; {UPGRADE_HINT}"));
+        return findings;
+    }
     findings.check_skipped_hosts(survey);
     findings.check_floating_address(survey);
     findings.check_leaving_founder(survey);

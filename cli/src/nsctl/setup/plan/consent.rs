@@ -14,33 +14,24 @@ use crate::nsctl::setup::render::expected_files::digest;
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Question {
-    pub(crate) kind: QuestionKind,
     /// Identifies what exactly is agreed to. The hosts are inspected again after the answer, and a yes counts only for the same key.
     pub(crate) key: String,
     /// The question, without its question mark.
     pub(crate) text: String,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum QuestionKind {
-    /// The run would overwrite something that this copy of the cluster's directory has never known.
-    Replacement,
-    /// The run would remove a member. The key is its peer address, which a site's own Ansible can list in `hearth_may_remove`.
-    Removal,
-}
-
 impl Question {
+    /// The run would overwrite something that this copy of the cluster's directory has never known.
     pub(super) fn replacement(unknown_changes: &[String]) -> Self {
         Self {
-            kind: QuestionKind::Replacement,
             key: digest(unknown_changes.concat().as_bytes()),
             text: "Replace what this copy does not know, as listed above".to_owned(),
         }
     }
 
+    /// The run would remove a member. The key is its peer address, which a site's own Ansible can list in `hearth_may_remove`.
     pub(super) fn removal(member: &MemberStatus) -> Self {
         Self {
-            kind: QuestionKind::Removal,
             key: member.peer_addr.clone().unwrap_or_default(),
             text: format!("Remove {} from the cluster permanently", label(member)),
         }

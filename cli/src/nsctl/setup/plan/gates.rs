@@ -7,9 +7,9 @@ use std::path::Path;
 use hearth_admin::findings::{Kind, Severity};
 use hearth_cli::MemberStatus;
 
-use crate::nsctl::health_status::{findings, is_ready, key, line};
+use crate::nsctl::health_status::line;
 use crate::nsctl::members::label;
-use crate::nsctl::setup::observe::comparison::{Comparison, running_settings};
+use crate::nsctl::setup::observe::comparison::Comparison;
 use crate::nsctl::setup::observe::founder::withholds_votes;
 use crate::nsctl::setup::observe::views::{View, Views};
 use crate::nsctl::setup::spec::document::Document;
@@ -32,11 +32,10 @@ pub(crate) fn may_stop<'a>(
     host: &Host,
     listed_voter_count: usize,
 ) -> Result<&'a View, String> {
-    // If a voter with a majority reports `may_stop`, ignore the voters before 0.7.0, which miss some faults.
-    let is_authoritative = |view: &View| view.reported_may_stop().is_some() && view.has_majority();
-    let has_authoritative = views.all.iter().any(is_authoritative);
+    // A voter that is cut off knows less than one with a majority.
+    let has_majority = views.all.iter().any(View::has_majority);
     first_open(views, |view| {
-        if has_authoritative && !is_authoritative(view) {
+        if has_majority && !view.has_majority() {
             Opinion::Unknown
         } else if can_do_without(view, host, listed_voter_count) {
             Opinion::Open
@@ -49,14 +48,15 @@ pub(crate) fn may_stop<'a>(
 fn can_do_without(view: &View, host: &Host, listed_voter_count: usize) -> bool {
     let Some(member) = view.member_on(host) else {
         // A voter that is not found may still vote under an earlier host name, so any voter must be able to fail.
-        let may_fail = key(&view.health, "may_fail").or(view.spare_voters());
-        return host.is_learner || may_fail.is_some_and(|count: usize| count > 0);
+        return host.is_learner || view.health.may_fail > 0;
     };
     // No order of restarts keeps one or two voters serving, so do not make such a cluster wait for that.
     let is_too_small = listed_voter_count.max(view.voters().count()) < 3;
     // The listed voters get their votes only through this restart.
     let cannot_grow = withholds_votes(&view.status, member);
-    !member.voter || (is_too_small || cannot_grow) && view.has_majority() || view.may_stop(member)
+    !member.voter
+        || (is_too_small || cannot_grow) && view.has_majority()
+        || view.health.may_stop.contains(&member.id)
 }
 
 /// Returns another voter's view in which the node of `host` serves, or else the reason why it is not back.
@@ -79,7 +79,7 @@ pub(crate) fn is_back<'a>(
         {
             return Opinion::Closed(format!("the other voters get no answer from it: {error}"));
         }
-        if !is_ready(member) {
+        if !member.ready {
             return Opinion::Closed("it does not serve yet".to_owned());
         }
         let is_confirmed = view.spare_voters().is_some_and(|spare| {
@@ -110,8 +110,7 @@ pub(crate) fn unapplied_change(
         return Some(format!("it does not answer the administrator: {errors}"));
     }
     let comparison = Comparison::with_directory(root, host, settings, member, &view.status);
-    let needs_restart =
-        !comparison.pending_settings.is_empty() && running_settings(member).is_some();
+    let needs_restart = !comparison.pending_settings.is_empty() && member.settings.is_some();
     if comparison.outdated_files.is_empty() && !needs_restart {
         return None;
     }
@@ -139,7 +138,7 @@ pub(crate) fn withdrawal(view: &View, peer_addr: &str, failed_addrs: &[String]) 
     }
     // A node that has caught up may get its vote at any moment.
     let counts_as_voter =
-        |other: &MemberStatus| other.voter || other.promotes_itself && is_ready(other);
+        |other: &MemberStatus| other.voter || other.promotes_itself && other.ready;
     let has_failed = |other: &MemberStatus| {
         let addr = other.peer_addr.as_ref();
         addr.is_some_and(|addr| failed_addrs.contains(addr))
@@ -147,7 +146,7 @@ pub(crate) fn withdrawal(view: &View, peer_addr: &str, failed_addrs: &[String]) 
     let members = view.status.members.iter();
     let voter_count = members.filter(|other| counts_as_voter(other)).count();
     let remaining = view.voters().filter(|voter| !has_failed(voter));
-    let ready_count = remaining.filter(|voter| is_ready(voter)).count();
+    let ready_count = remaining.filter(|voter| voter.ready).count();
     let keeps_majority = ready_count * 2 > voter_count;
     if keeps_majority || !counts_as_voter(member) {
         Withdrawal::StaysMember
@@ -177,9 +176,9 @@ fn first_open(views: &Views, opinion: impl Fn(&View) -> Opinion) -> Result<&View
 /// Lists what keeps the cluster from tolerating the loss of a voter.
 fn why_none_may_fail(view: &View) -> String {
     let mut reasons = Vec::new();
-    for finding in findings(&view.health) {
+    for finding in &view.health.findings {
         if finding.severity != Severity::Warning || finding.kind == Kind::FloatingAddress {
-            reasons.push(line(&finding, ""));
+            reasons.push(line(finding, ""));
         }
     }
     for member in &view.status.members {

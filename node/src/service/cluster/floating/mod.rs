@@ -42,17 +42,14 @@ pub(in crate::service) struct Report {
     /// True if the node has seen no holder for [`GRACE`].
     pub(in crate::service) is_abandoned: bool,
     /// True if the node has seen several holders for [`GRACE`].
-    #[serde(default)]
     pub(in crate::service) is_disputed: bool,
     /// True if keepalived has not asked yet, and the node has started too recently to tell that it will not.
-    #[serde(default)]
     pub(in crate::service) is_starting: bool,
     /// The digest of the `keepalived.conf` in use, if the recent checks of keepalived have sent one.
-    #[serde(default)]
     pub(in crate::service) file: Option<String>,
-    /// The results of the node's probes of the address. `None` from a release without probes.
-    #[serde(default, rename = "tried")]
-    pub(in crate::service) probes: Option<AddressProbeResults>,
+    /// The results of the node's probes of the address.
+    #[serde(rename = "tried")]
+    pub(in crate::service) probes: AddressProbeResults,
 }
 
 /// The holder of the address, as far as it decides this node's probes.
@@ -127,7 +124,7 @@ impl Floating {
             is_disputed: state.is_disputed,
             is_starting: state.checked_at.is_none() && self.started.elapsed() < GRACE,
             file: file.map(|file| file.digest.clone()),
-            probes: Some(probes),
+            probes,
         }
     }
 }
@@ -293,7 +290,11 @@ pub(super) mod tests {
                 is_disputed: letter == 'd',
                 is_starting: letter == 's',
                 file: None,
-                probes: None,
+                probes: AddressProbeResults {
+                    holder: letters.find('h').map(|at| at as u64 + 1),
+                    outcome: crate::service::cluster::probes::Outcome::Passed,
+                    ..AddressProbeResults::default()
+                },
             };
             (member, report)
         };
@@ -301,9 +302,13 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_report_of_the_first_release_with_a_floating_address_is_parsed() {
-        let text = r#"{"address":"10.0.0.9:9090","is_held":true,"is_checked":true,"is_leaving":false,"is_abandoned":false}"#;
+    fn a_report_keeps_the_keys_of_the_last_release() {
         let (_, report) = &reports("h")[0];
-        assert_eq!(serde_json::from_str::<Report>(text).unwrap(), *report);
+        let json = serde_json::to_value(report).unwrap();
+        let mut keys = Vec::from_iter(json.as_object().unwrap().keys().map(String::as_str));
+        keys.sort_unstable();
+        let expected =
+            "address file is_abandoned is_checked is_disputed is_held is_leaving is_starting tried";
+        assert_eq!(keys.join(" "), expected);
     }
 }

@@ -49,8 +49,6 @@ impl State {
         match holders[..] {
             [] if has_conflict => Self::Taken(None),
             [] if is_abandoned => Self::Abandoned,
-            // A holder of a release without probes cannot be probed. Trust it, so that an upgrade raises no alarm.
-            [(_, report)] if report.probes.is_none() => Self::Works,
             [(holder, _)] => Self::with_holder(holder, reports),
             [_, _, ..] if is_disputed => {
                 Self::Disputed(holders.iter().map(|(holder, _)| holder.clone()).collect())
@@ -64,7 +62,7 @@ impl State {
         let others: Vec<&AddressProbeResults> = reports
             .iter()
             .filter(|(member, _)| member.voter && member.id != holder.id)
-            .filter_map(|(_, report)| report.probes.as_ref())
+            .map(|(_, report)| &report.probes)
             .collect();
         // Ignore the outcomes that are about an earlier holder.
         let current = || {
@@ -150,11 +148,9 @@ impl State {
     }
 }
 
-/// Returns the results of those voters whose release has probes.
+/// Returns the results of the voters' probes.
 fn probe_results(reports: &Reports) -> impl Iterator<Item = &AddressProbeResults> {
-    reports
-        .iter()
-        .filter_map(|(_, report)| report.probes.as_ref())
+    reports.iter().map(|(_, report)| &report.probes)
 }
 
 /// Returns the time since a client of another machine last connected to the floating address, if that was after the probes
@@ -321,7 +317,7 @@ mod tests {
     fn unreached(change: impl Fn(u64, &mut AddressProbeResults)) -> State {
         let mut all = reports("h--");
         for (member, report) in &mut all {
-            let results = report.probes.insert(AddressProbeResults::default());
+            let results = &mut report.probes;
             if member.id != 1 {
                 results.has_reached = true;
                 results.holder = Some(1);

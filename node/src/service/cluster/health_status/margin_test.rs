@@ -9,7 +9,7 @@ use crate::service::cluster::floating::tests::reports;
 use crate::service::cluster::probes::{Fault, Outcome, ProbeResults};
 
 /// Returns the health status on `count` voters. `faults` has `d1` for a disk, `1>2` for a connection, `c1` for a client port,
-/// `a1` for a client that has arrived, `?1` for a voter whose results are missing, and `o1` for one of an earlier release.
+/// `a1` for a client that has arrived, and `?1` for a voter whose results are missing.
 /// `n1` is a nearly full disk, `b1` a voter that is behind, `v1` a diverged one, and `x1` a dead one. `=h-u` describes the
 /// floating address, as for [`reports`]. Node 1 leads.
 fn health_with(count: u64, faults: &str) -> Health {
@@ -31,9 +31,7 @@ fn health_with(count: u64, faults: &str) -> Health {
         floating: None,
     };
     let responses = (1..=count).filter(|id| !has(format!("?{id}")));
-    let responses = responses
-        .map(|id| (id, (!has(format!("o{id}"))).then(|| results(id))))
-        .collect();
+    let responses = responses.map(|id| (id, results(id))).collect();
     let letters = [
         ('v', Condition::Diverged),
         ('d', Condition::DiskHung),
@@ -133,8 +131,6 @@ fn may_fail_counts_only_voters_whose_disk_and_connection_probes_pass() {
         (3, "1>2", 3, 0, 1),
         (3, "1>2 3>2", 3, 0, 1),
         (3, "?2", 3, 0, 0),
-        (3, "o2 o3", 3, 1, 0),
-        (3, "o2 1>2", 3, 0, 1),
         (5, "", 5, 2, 0),
         (5, "d5", 4, 1, 1),
         (5, "1>2", 5, 1, 1),

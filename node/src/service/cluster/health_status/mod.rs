@@ -188,7 +188,7 @@ impl Survey {
             );
             findings.add(Kind::Other, own_id, Error, text);
         }
-        // Sort the alarms behind the other errors: earlier releases of `nsctl` expect them at the end of `reason`.
+        // The reasons why this node does not serve come first, because they head the output of `nsctl`.
         findings.all.sort_by_key(|finding| {
             let is_about_another_node = finding.node != Some(own_id);
             (
@@ -260,7 +260,7 @@ impl Survey {
         } else if self.is_ready(member) {
             if response_of(&self.enforced_by_member, id).is_none() {
                 let text = format!(
-                    "{node} does not report its access rules, TLS and keys: it is starting, or runs a version before 0.4.0"
+                    "{node} does not report its access rules, TLS and keys: it is starting or stopping"
                 );
                 findings.add(Kind::Settings, id, Warning, text);
             } else if member.promotes_itself && !member.voter && self.voters().count() == 1 {

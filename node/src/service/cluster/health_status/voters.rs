@@ -21,12 +21,10 @@ impl Survey {
         voter: &MemberInfo,
         select: impl Fn(&ProbeResults) -> Option<&Outcome>,
     ) -> &Outcome {
-        match self.probes.get(&voter.id) {
-            Some(Some(results)) => select(results).unwrap_or(&Outcome::NotKnown),
-            // The voter runs a release without probes. Count it as working, so that an upgrade raises no alarm.
-            Some(None) => &Outcome::Skipped,
-            None => &Outcome::NotKnown,
-        }
+        self.probes
+            .get(&voter.id)
+            .and_then(select)
+            .unwrap_or(&Outcome::NotKnown)
     }
 
     pub(super) fn disk_probe(&self, voter: &MemberInfo) -> &Outcome {
@@ -82,7 +80,7 @@ impl Survey {
     /// Adds a finding unless a client or a probe has reached the client port of `to`. A firewall may admit the clients and
     /// not the voters, so a closed port is only a warning.
     fn check_client_port(&self, to: &MemberInfo, findings: &mut Findings) {
-        let Some(Some(results)) = self.probes.get(&to.id) else {
+        let Some(results) = self.probes.get(&to.id) else {
             return;
         };
         let Some(bound) = results.client_port else {

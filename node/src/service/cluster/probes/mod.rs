@@ -16,9 +16,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures::StreamExt;
-use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use hearth_raft::{AskMemberError, Condition, MemberInfo};
+use hearth_raft::{Condition, MemberInfo};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
@@ -82,8 +81,8 @@ pub(in crate::service) struct AddressProbeResults {
     pub(in crate::service) probe_age: Option<Duration>,
 }
 
-/// The results of the voters that have answered, by their ids. A voter of a release without probes has `None`.
-pub(in crate::service) type ProbeResultsByVoter = BTreeMap<u64, Option<ProbeResults>>;
+/// The results of the voters that have answered, by their ids. One that is starting or stopping has none.
+pub(in crate::service) type ProbeResultsByVoter = BTreeMap<u64, ProbeResults>;
 
 /// The probes of this node.
 #[derive(Debug, Default)]
@@ -296,16 +295,13 @@ impl Service {
     /// Asks all voters for the results of their probes. Each has `timeout`, besides the usual time of the probes.
     pub(super) async fn collect_probe_results(&self, timeout: Duration) -> ProbeResultsByVoter {
         let timeout = USUAL_DURATION_MAX + timeout;
-        let ask = async |voter: MemberInfo| {
-            let response = self.ask(voter.id, &Request::Probes, timeout).await;
-            match response {
-                Ok(results) => Some((voter.id, results)),
-                Err(AskMemberError::Unsupported(_)) => Some((voter.id, None)),
-                Err(_) => None,
-            }
-        };
-        let responses = join_all(self.voters().into_iter().map(ask)).await;
-        responses.into_iter().flatten().collect()
+        let responses = self
+            .ask_each(|it| it.voter, &Request::Probes, timeout)
+            .await;
+        responses
+            .into_iter()
+            .map(|(voter, results)| (voter.id, results))
+            .collect()
     }
 }
 

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::time::Duration;
 
-use hearth_raft::{AskMemberError, MemberInfo};
+use hearth_raft::MemberInfo;
 use serde::de::DeserializeOwned;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpSocket, TcpStream};
@@ -117,7 +117,8 @@ impl Service {
     pub(super) async fn probe_client_port(&self, id: u64) -> Result<Attempt, Attempt> {
         let voter = self.voters().into_iter().find(|voter| voter.id == id);
         let voter = voter.ok_or(Attempt::Inconclusive)?;
-        let bound: SocketAddr = self.ask_for_probe(id, &Request::ClientPort).await?;
+        let bound: Option<SocketAddr> = self.ask_for_probe(id, &Request::ClientPort).await?;
+        let bound = bound.ok_or(Attempt::Skipped)?;
         let resolved = hearth_raft::resolve(&client_address(&voter, bound)).await;
         let resolved = resolved.map_err(|_| Attempt::Inconclusive)?;
         // A socket that is bound to IPv4 accepts no IPv6. Over loopback, a probe would show nothing about other machines.
@@ -209,17 +210,14 @@ impl Service {
         connected.map_err(attempt_of)
     }
 
-    /// Sends a request that prepares a probe. The probe is skipped if the member is too old for it, or has no client port.
+    /// Sends a request that prepares a probe.
     async fn ask_for_probe<T: DeserializeOwned>(
         &self,
         id: u64,
         request: &Request,
     ) -> Result<T, Attempt> {
-        match self.ask(id, request, STEP_TIMEOUT).await {
-            Ok(response) => response.ok_or(Attempt::Skipped),
-            Err(AskMemberError::Unsupported(_)) => Err(Attempt::Skipped),
-            Err(_) => Err(Attempt::Inconclusive),
-        }
+        let response = self.ask(id, request, STEP_TIMEOUT).await;
+        response.ok().flatten().ok_or(Attempt::Inconclusive)
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hearth_admin::access::Access;
-use hearth_raft::{AskMemberError, Condition};
+use hearth_raft::Condition;
 use hearth_tls::Mode;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -203,20 +203,11 @@ impl Service {
         Box::pin(waiting).await;
     }
 
-    /// Asks a voter what it enforces. One of a release before 0.4.0, which all call themselves 0.1.0, cannot tell. It counts as
-    /// having no protection, or the first node of its upgrade would not serve.
+    /// Asks a voter what it enforces.
     async fn enforced_by(&self, id: u64) -> Option<Enforced> {
-        match self.ask(id, &Request::Enforced, ANSWER_TIMEOUT).await {
-            Ok(Some(enforced)) => Some(enforced),
-            Err(AskMemberError::NoAnswer(_)) => None,
-            _ => {
-                let report = self.replica.member_report(id, ANSWER_TIMEOUT).await?;
-                (report.version == "0.1.0").then(|| Enforced {
-                    access: Access::default().digest(),
-                    ..Enforced::default()
-                })
-            }
-        }
+        self.ask(id, &Request::Enforced, ANSWER_TIMEOUT)
+            .await
+            .ok()?
     }
 
     fn is_cut_off(&self) -> bool {

@@ -89,7 +89,7 @@ async fn duration_of(
     let before = u128::from_str_radix(lease, 16).map(|id| format!("{:032x}", id.saturating_sub(1)));
     let listed = match registry.leases(before.ok().as_deref()).await {
         Err(error) if error.may_pass() => return Err(error),
-        // Release 0.3.0 cannot list leases.
+        // The rules may deny this client the list.
         listed => listed.unwrap_or_default(),
     };
     let found = listed.iter().find(|it| it.id == lease);

@@ -2,8 +2,7 @@
 
 /// The reason why a load could not be run.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum BenchError {
+pub enum LoadError {
     /// The connection could not be established or was lost.
     #[error("{endpoint}: {source}")]
     Io {

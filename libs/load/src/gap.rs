@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 /// Measures the longest time between two correct replies, which any number of threads report.
 #[derive(Debug)]
-pub(super) struct Gap {
+pub(crate) struct Gap {
     start: Instant,
     /// Nanoseconds from `start` to the latest correct reply.
     last: AtomicU64,
@@ -15,7 +15,7 @@ pub(super) struct Gap {
 
 impl Gap {
     /// Creates a measurement that begins at `start`. Replies before that are ignored.
-    pub(super) fn new(start: Instant) -> Self {
+    pub(crate) fn new(start: Instant) -> Self {
         Self {
             start,
             last: AtomicU64::new(0),
@@ -24,7 +24,7 @@ impl Gap {
     }
 
     /// Reports a correct reply, or the end of the measurement.
-    pub(super) fn end_at(&self, instant: Instant) {
+    pub(crate) fn end_at(&self, instant: Instant) {
         let Some(since) = instant.checked_duration_since(self.start) else {
             return;
         };
@@ -34,13 +34,13 @@ impl Gap {
             .fetch_max(now.saturating_sub(last), Ordering::Relaxed);
     }
 
-    pub(super) fn longest(&self) -> Duration {
+    pub(crate) fn longest(&self) -> Duration {
         Duration::from_nanos(self.longest.load(Ordering::Relaxed))
     }
 }
 
 /// Returns a duration in nanoseconds, or the largest number if it has more.
-pub(super) fn nanoseconds(duration: Duration) -> u64 {
+pub(crate) fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
