@@ -142,9 +142,9 @@ class Bench(contextlib.ExitStack):
             counter = devices.FlushCounter(system.servers.homes)
         except devices.Uncounted:
             return {}
-        # The load generator does not count the calls of a lead-in, nor the last call of each client.
+        # The load generator does not count the calls of a lead-in.
         figures = self.load(system, "register", clients, self.options.seconds, warm_up=0, **options)
-        return {"flushes": counter.per_write(figures["rate"] * self.options.seconds + clients)}
+        return {"flushes": counter.per_write(figures["rate"] * self.options.seconds)}
 
     def in_turns(
         self, what: str, systems: Mapping[str, System], run: Callable[[System], Figures]

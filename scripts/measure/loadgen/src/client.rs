@@ -51,7 +51,9 @@ impl Target {
     pub async fn connect(&self, index: u64) -> Result<Client> {
         let endpoint = &self.endpoints[index as usize % self.endpoints.len()];
         Ok(match self.protocol {
-            Protocol::Pyro4 => Client::Pyro(Pyro::open(connect(endpoint).await?).await?),
+            Protocol::Pyro4 => Client::Pyro(Box::new(
+                Pyro::open(connect(endpoint).await?, endpoint).await?,
+            )),
             Protocol::Etcd => Client::Etcd(Box::new(Etcd::connect(endpoint).await?)),
             Protocol::ZooKeeper => {
                 Client::ZooKeeper(ZooKeeper::open(connect(endpoint).await?).await?)
@@ -78,7 +80,7 @@ pub enum Reads {
 
 /// One connection, with at most one call in flight.
 pub enum Client {
-    Pyro(Pyro),
+    Pyro(Box<Pyro>),
     Etcd(Box<Etcd>),
     ZooKeeper(ZooKeeper),
     Echo(Echo),
@@ -127,7 +129,7 @@ impl Client {
                 .ok_or_else(|| format!("wrong value for {name}: {}", value.escape_ascii()).into())
         };
         match self {
-            Self::Pyro(pyro) => check(pyro.lookup(&name).await?),
+            Self::Pyro(pyro) => check(&pyro.lookup(&name).await?),
             Self::Etcd(etcd) => check(&etcd.get(&name, reads).await?),
             Self::ZooKeeper(zookeeper) => check(zookeeper.get(&name, reads).await?),
             Self::Echo(echo) => echo.exchange(number).await.map(|()| 0),

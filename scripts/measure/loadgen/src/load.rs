@@ -2,11 +2,10 @@
 //!
 //! The first failed call ends the run, also during the warm-up.
 
-use std::ops::Range;
 use std::str::FromStr;
 use std::time::Duration;
 
-use hdrhistogram::Histogram;
+use hearth_load::{Caller, Fault, Tally, Times, repeat};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_until, timeout};
@@ -41,13 +40,16 @@ impl FromStr for Operation {
     }
 }
 
-#[derive(Clone)]
-struct Load {
+/// One client, and what it asks for.
+struct Driver {
     target: Target,
     operation: Operation,
     name_count: u64,
-    /// The calls that end in this time are counted.
-    measured: Range<Instant>,
+    index: u64,
+    /// `None` only while it connects again.
+    client: Option<Client>,
+    random: Random,
+    pace: Option<Interval>,
 }
 
 pub async fn run(mut arguments: Arguments) -> Result<Value> {
@@ -76,41 +78,45 @@ pub async fn run(mut arguments: Arguments) -> Result<Value> {
     }
     let clients = connecting.join_all().await;
     let began = Instant::now();
-    let measured = began + warm_up..began + warm_up + duration;
-    let load = Load {
-        target,
-        operation,
-        name_count,
-        measured: measured.clone(),
-    };
+    let times = Times::from_now(warm_up, duration);
     // Each run asks for other names, so that a cache gains nothing from the run before.
     let mut seeds = Random(std::process::id().into());
     let mut tasks = JoinSet::new();
     for (index, client) in (0..).zip(clients) {
-        let pace =
-            spacing.map(|spacing| interval_at(began + spacing * index, spacing * client_count));
-        tasks.spawn(
-            load.clone()
-                .repeat(client?, index.into(), Random(seeds.next()), pace),
-        );
+        let pace = spacing.map(|spacing| {
+            let mut pace = interval_at(began + spacing * index, spacing * client_count);
+            // Catching up would carry the delays of the warm-up into the measurement.
+            pace.set_missed_tick_behavior(MissedTickBehavior::Skip);
+            pace
+        });
+        let driver = Driver {
+            target: target.clone(),
+            operation,
+            name_count,
+            index: index.into(),
+            client: Some(client?),
+            random: Random(seeds.next()),
+            pace,
+        };
+        tasks.spawn(repeat(driver, times.clone()));
     }
 
     let cpu = async {
         let own = [std::process::id().try_into()?];
-        sleep_until(measured.start).await;
+        sleep_until(times.start.into()).await;
         let before = (process::cpu_seconds(&pids)?, process::cpu_seconds(&own)?);
-        sleep_until(measured.end).await;
+        sleep_until(times.end.into()).await;
         Result::Ok((
             process::cpu_seconds(&pids)? - before.0,
             process::cpu_seconds(&own)? - before.1,
         ))
     };
     let latencies = async {
-        let mut all = histogram()?;
+        let mut all = Tally::default();
         while let Some(result) = tasks.join_next().await {
-            all.add(result??)?;
+            all.add(result??);
         }
-        Result::Ok(all)
+        Result::Ok(all.latency)
     };
     let both = timeout(warm_up + duration + WAIT_MAX, async {
         tokio::try_join!(cpu, latencies)
@@ -119,60 +125,42 @@ pub async fn run(mut arguments: Arguments) -> Result<Value> {
         .await
         .map_err(|_| format!("a call took more than {WAIT_MAX:?}"))??;
     if latencies.is_empty() {
-        return Err(format!("no call ended within {duration:?}").into());
+        return Err(format!("no call began within {duration:?}").into());
     }
     let count = latencies.len() as f64;
     Ok(json!({
         "rate": count / duration.as_secs_f64(),
-        "mean_ms": latencies.mean() / 1e3,
-        "p50_ms": latencies.value_at_quantile(0.5) as f64 / 1e3,
-        "p99_ms": latencies.value_at_quantile(0.99) as f64 / 1e3,
+        "mean_ms": latencies.mean() / 1e6,
+        "p50_ms": latencies.value_at_quantile(0.5) as f64 / 1e6,
+        "p99_ms": latencies.value_at_quantile(0.99) as f64 / 1e6,
         "server_cpu_us": server_cpu * 1e6 / count,
         "client_cpu_us": own_cpu * 1e6 / count,
     }))
 }
 
-impl Load {
-    /// Makes the calls of one client, and returns their latencies.
-    async fn repeat(
-        self,
-        mut client: Client,
-        index: u64,
-        mut random: Random,
-        mut pace: Option<Interval>,
-    ) -> Result<Histogram<u64>> {
-        if let Some(pace) = &mut pace {
-            // Catching up would carry the delays of the warm-up into the measurement.
-            pace.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        }
-        let mut latencies = histogram()?;
-        loop {
-            if let Some(pace) = &mut pace {
-                pace.tick().await;
-            }
-            let number = random.next() % self.name_count;
-            let began = Instant::now();
-            match self.operation {
-                Operation::Register => client.register(number, random.next()).await?,
-                Operation::Lookup(reads) => _ = client.lookup(number, reads).await?,
-                Operation::ConnectLookup => {
-                    drop(client);
-                    client = self.target.connect(index).await?;
-                    client.lookup(number, Reads::Linearizable).await?;
-                }
-            }
-            let ended = Instant::now();
-            if ended >= self.measured.end {
-                return Ok(latencies);
-            }
-            if ended >= self.measured.start {
-                latencies.saturating_record((ended - began).as_micros() as u64);
-            }
+impl Caller for Driver {
+    type Error = crate::Error;
+
+    async fn prepare(&mut self, _: &Times, _: &mut Tally) {
+        if let Some(pace) = &mut self.pace {
+            pace.tick().await;
         }
     }
-}
 
-/// Returns a histogram of microseconds, up to two minutes, with three significant digits.
-fn histogram() -> Result<Histogram<u64>> {
-    Ok(Histogram::new_with_max(120_000_000, 3)?)
+    async fn call(&mut self) -> Result<Option<Fault>> {
+        if matches!(self.operation, Operation::ConnectLookup) {
+            self.client = None;
+        }
+        let client = match &mut self.client {
+            Some(client) => client,
+            none => none.insert(self.target.connect(self.index).await?),
+        };
+        let number = self.random.next() % self.name_count;
+        match self.operation {
+            Operation::Register => client.register(number, self.random.next()).await?,
+            Operation::Lookup(reads) => _ = client.lookup(number, reads).await?,
+            Operation::ConnectLookup => _ = client.lookup(number, Reads::Linearizable).await?,
+        }
+        Ok(None)
+    }
 }

@@ -17,7 +17,8 @@ use std::process::ExitCode;
 
 use arguments::Arguments;
 
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+type Error = Box<dyn std::error::Error + Send + Sync>;
+type Result<T> = std::result::Result<T, Error>;
 
 const USAGE: &str = "\
 usage: hearth-loadgen fill     --target T --names N --clients N
