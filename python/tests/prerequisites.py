@@ -44,9 +44,9 @@ def require(*modules):
         raise pytest.UsageError(f"{sys.executable} lacks {', '.join(missing)}; run: {python} -m pytest")
 
 
-def release(commit):
-    """Returns the directory with the programs of an earlier release."""
-    return find("release", commit)
+def last_release():
+    """Returns the directory with the programs of the last release."""
+    return find("release")
 
 
 @pytest.fixture(autouse=True)

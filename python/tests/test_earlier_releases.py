@@ -1,5 +1,6 @@
-"""The Python packages and the cluster directories of earlier releases, with today's programs."""
+"""The clients of the last release and the cluster directories of all, with today's programs."""
 
+import json
 import re
 import subprocess
 import sys
@@ -7,7 +8,9 @@ import tarfile
 
 import pytest
 from faults import PATIENCE, both_pyros, endpoints, single_node
-from prerequisites import ROOT, release
+from lab.lab import VOTERS
+from lab.stored import extract_lab
+from prerequisites import ROOT
 from test_start_ns import wait_until
 
 import hearth
@@ -44,18 +47,48 @@ def test_the_package_of_a_release_works(cluster, commit, pyro, tmp_path, monkeyp
     subprocess.run(command, cwd=tmp_path, check=True, timeout=2 * PATIENCE)
 
 
-@pytest.mark.full
-def test_the_first_cluster_toml_is_read_and_its_directories_are_accepted(tmp_path):
-    def run(*command):
-        subprocess.run(command, cwd=tmp_path, check=True)
+@pytest.mark.slow
+@pytest.mark.hosts(*VOTERS)
+@pytest.mark.parametrize("commit", ["c15e71a", "c7fc9d8", "08849d7c", "7cedfdae", "48f8b88a", "8f41f400"])
+def test_a_cluster_runs_from_the_directories_of_a_release(lab, commit):
+    extract_lab(commit, "founded")
+    for host in VOTERS:
+        lab.run("", f"scp -rp lab/{host} {host}:")
+    lab.start()
+    lab.nsctl("register lamp PYRO:lamp@desk:4002")
+    assert "PYRO:lamp" in lab.run("gamma", "nsctl -n gamma lookup lamp")
+    lab.update()
+    for host in VOTERS:
+        lab.run(host, f"hearthd --config {host}/hearthd.toml --check-config")
 
-    hosts = ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
-    run(f"{release('c7fc9d8')}/nsctl", "cluster", "init", *hosts, "--out", "lab")
-    run(hearth.program("hearthd"), "--config", "lab/127.0.0.2/hearthd.toml", "--check-config")
-    secrets = {file: file.read_bytes() for kind in ("key", "pem") for file in tmp_path.glob(f"lab/*/*.{kind}")}
-    run(hearth.program("nsctl"), "cluster", "update", "lab")
-    run(hearth.program("hearthd"), "--config", "lab/127.0.0.2/hearthd.toml", "--check-config")
-    assert len(secrets) > 9 and all(file.read_bytes() == content for file, content in secrets.items())
+
+@pytest.mark.slow
+@pytest.mark.parametrize("old", ["clients", "nodes"])
+def test_the_last_release_and_this_one_serve_each_others_clients(old, earlier, monkeypatch, tmp_path):
+    program = f"{earlier}/nsctl" if old == "clients" else hearth.program("nsctl")
+    if old == "nodes":
+        monkeypatch.setenv("HEARTH_BIN_DIR", earlier)
+    with hearth.Cluster() as cluster:
+
+        def nsctl(line):
+            command = [program, "--yes", "--endpoints", endpoints(*cluster.nodes), *line.split()]
+            return subprocess.check_output(command, text=True, cwd=tmp_path, timeout=PATIENCE)
+
+        nsctl("register lamp PYRO:lamp@desk:4002")
+        assert int(nsctl("lock stage -- printenv FENCING_TOKEN")) > 0
+        for line in "list", "get lamp", "history lamp", "export", "top", "watch --since 0.0 --count 1 lamp":
+            assert "lamp" in nsctl(line), line
+        nsctl("snapshot save names.snapshot")
+        nsctl("remove lamp")
+        nsctl("undo --since 10m")
+        assert "PYRO:lamp" in nsctl("lookup lamp")
+        assert len(json.loads(nsctl("-o json cluster status"))["members"]) == 3
+        assert "3 of 3" in nsctl("cluster health")
+        # The test above runs the last release's package.
+        if old == "nodes":
+            monkeypatch.setenv("PYTHONPATH", str(ROOT / "python"))
+            command = [sys.executable, "-c", PROGRAM, "Pyro5", endpoints(*cluster.nodes), "new"]
+            subprocess.run(command, cwd=tmp_path, check=True, timeout=2 * PATIENCE)
 
 
 @pytest.mark.hosts()

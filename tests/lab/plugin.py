@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from _pytest.runner import runtestprotocol
-from prerequisites import find, release
+from prerequisites import find, last_release
 
 from . import fork_server, processes
 from .isolation import run_apart
@@ -46,9 +46,9 @@ def lab(nodes, request):
 
 
 @pytest.fixture
-def earlier(request):
-    """The directory with the programs of the release that the mark `release` names."""
-    return release(*request.node.get_closest_marker("release").args)
+def earlier():
+    """The directory with the programs of the last release."""
+    return last_release()
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -59,10 +59,10 @@ def pytest_runtest_protocol(item, nextitem):
     if config.option.fork_server:
         return _run_in_a_fork(item)
     item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
-    for mark in item.iter_markers("release"):
+    if "earlier" in item.fixturenames:
         # A build may need the network. The fixture reports a failure.
         with contextlib.suppress(pytest.UsageError):
-            release(*mark.args)
+            last_release()
     try:
         if fork_server.has_threads():
             sent = fork_server.call(fork_server.run_test, item.nodeid)

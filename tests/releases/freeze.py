@@ -2,7 +2,7 @@
 
 usage: freeze.py COMMIT
 
-It builds the commit, and writes `surface.txt` and `data.tar.xz`. README.md says what they are.
+It builds the commit, and writes `surface.txt`, `data.tar.xz` and `lab.tar.xz`. README.md says what they are.
 """
 
 from __future__ import annotations
@@ -81,6 +81,29 @@ def store_leases(release: Installation, folder: Path) -> None:
         release.nsctl(server, "snapshot", "save", f"{folder}/leases.snapshot")
 
 
+def pack(folder: Path, archive: Path) -> None:
+    # RocksDB's own log has the paths and the name of the machine, and is not read again.
+    command = ["tar", "--create", "--xz", "--sort=name", "--owner=0", "--group=0", "--exclude=LOG", "--exclude=LOG.*"]
+    subprocess.run([*command, "--file", str(archive), "."], cwd=folder, check=True)
+
+
+def store_labs(release: Installation, archive: Path) -> None:
+    """Lets the release write the directories of three clusters on the hosts of tests/lab."""
+    has_address = "--floating-address" in release.run("nsctl", "cluster", "init", "--help").stdout
+    labs = {
+        "founded": ["--floating-address", "10.9.0.100"] if has_address else [],
+        "grown": [],
+        "packaged": ["--data-dir", "/var/lib/hearth"],
+    }
+    with tempfile.TemporaryDirectory() as scratch:
+        for name, options in labs.items():
+            init = ["cluster", "init", "--out", f"{scratch}/{name}"]
+            release.run("nsctl", *init, "alpha", "beta", "gamma", *options, check=True)
+            if name != "founded":
+                release.run("nsctl", *init, "--add", "bench", "--learner", check=True)
+        pack(Path(scratch), archive)
+
+
 def documented(facts: set[str], source: Path) -> list[str]:
     """Returns the facts in which each word occurs in the user docs of the release."""
     pages = [source / "README.md", source / "python/README.md", *source.glob("docs/**/*.md")]
@@ -117,9 +140,8 @@ def main() -> None:
             Path(scratch, "lab", hosts[0], "keepalived.conf").rename(data / "keepalived.conf")
         if "command nsctl lease grant" in facts:
             store_leases(release, data)
-        # RocksDB's own log has the paths and the name of the machine, and is not read again.
-        pack = ["tar", "--create", "--xz", "--sort=name", "--owner=0", "--group=0", "--exclude=LOG", "--exclude=LOG.*"]
-        subprocess.run([*pack, "--file", str(target / "data.tar.xz"), "."], cwd=data, check=True)
+        pack(data, target / "data.tar.xz")
+    store_labs(release, target / "lab.tar.xz")
 
 
 if __name__ == "__main__":

@@ -1,33 +1,38 @@
 """What each release promised holds for the programs in HEARTH_BIN_DIR and for the Python package of this checkout."""
 
-import functools
 import json
 import os
+import re
 import tarfile
 from pathlib import Path
 
 import pytest
 import surface
 from installation import Installation
+from lab.stored import extract_lab
 
 import hearth
 
 HERE = Path(__file__).resolve().parent
-RELEASES = sorted(file.parent.name for file in HERE.glob("*/data.tar.xz"))
+#: From the oldest on, with what each was the first to store.
+FIRST_TO_STORE = {
+    "2843856": ["single", "cluster"],
+    "f65d5bb": ["events.json", "names.snapshot", "export.jsonl"],
+    "c15e71a": ["leases.json", "lab"],
+    "c7fc9d8": ["export.csv"],
+    "08849d7c": ["keepalived.conf"],
+    "7cedfdae": ["removals.json"],
+    "48f8b88a": [],
+    "8f41f400": [],
+}
+RELEASES = list(FIRST_TO_STORE)
 TODAY = Installation(Path(os.environ["HEARTH_BIN_DIR"]))
 URI = "PYRO:object@localhost:4001"
 
 
-@functools.cache
-def contents(release):
-    with tarfile.open(HERE / release / "data.tar.xz") as archive:
-        return archive.getnames()
-
-
 def releases_with(name):
-    found = [release for release in RELEASES if f"./{name}" in contents(release)]
-    assert found, name
-    return pytest.mark.parametrize("release", found)
+    (first,) = (index for index, stored in enumerate(FIRST_TO_STORE.values()) if name in stored)
+    return pytest.mark.parametrize("release", RELEASES[first:])
 
 
 @pytest.fixture
@@ -43,6 +48,11 @@ def names(folder):
     found = json.loads((folder / "names.json").read_text())
     assert len(found) > 20
     return found
+
+
+def test_each_release_of_the_manual_is_tried():
+    page = (HERE / "../../docs/reference/stability.md").read_text()
+    assert re.findall(r"\| commit `(\w+)`", page) == RELEASES
 
 
 def test_options_methods_routes_metrics_and_python_names_are_all_there():
@@ -101,6 +111,32 @@ def test_its_removals_are_taken_back(data):
         for revision in stored:
             TODAY.nsctl(server, "--yes", "undo", revision)
         assert sorted(server.names()) == sorted(names(data) + removed)
+
+
+@pytest.mark.parametrize("release", ["08849d7c"])
+def test_a_removal_without_a_record_says_why_it_stays(data):
+    with TODAY.server("-s", f"rocksdb:{data}/single") as server, server.proxy("Hearth.Registry") as registry:
+        revision = registry.history("lab.9", 1)[0]["revision"]
+        done = TODAY.run("nsctl", "-n", "127.0.0.1", "-p", str(server.port), "--yes", "undo", revision)
+        assert done.returncode == 4 and "before 0.6.0" in done.stderr, done
+
+
+@releases_with("lab")
+@pytest.mark.parametrize("name", ["grown", "packaged"])
+def test_a_lab_directory_is_updated_and_keeps_its_settings_and_keys(release, name, tmp_path, monkeypatch):
+    def settings(host):
+        done = TODAY.run("hearthd", "--config", f"lab/{host}/hearthd.toml", "--check-config", check=True)
+        return set(re.findall(r"^\w.*? = .*?(?= +#|$)", done.stdout, re.MULTILINE))
+
+    monkeypatch.chdir(tmp_path)
+    extract_lab(release, name)
+    hosts = ["alpha", "beta", "gamma", "bench"]
+    before = {host: settings(host) for host in hosts}
+    secrets = {file: file.read_bytes() for kind in ("key", "pem") for file in tmp_path.glob(f"lab/*/*.{kind}")}
+    assert len(secrets) == 3 + 4 * len(hosts) and all(len(it) > 10 for it in before.values())
+    TODAY.run("nsctl", "cluster", "update", "lab", check=True)
+    assert {host: settings(host) for host in hosts} == before
+    assert all(file.read_bytes() == content for file, content in secrets.items())
 
 
 @releases_with("names.snapshot")

@@ -269,8 +269,7 @@ def test_killed_at_each_step_it_ends_verified(lab):
 
 @current
 @pytest.mark.full
-@pytest.mark.release("08849d7c")
-def test_a_cluster_of_0_5_0_is_upgraded_while_a_program_calls(lab, earlier):
+def test_a_cluster_of_the_last_release_that_was_started_by_hand_is_upgraded_while_a_program_calls(lab, earlier):
     lab.run("", f"{earlier}/nsctl cluster init {' '.join(VOTERS)} --out lab {WITH_ADDRESS}")
     for host in VOTERS:
         lab.run("", f"scp -rp lab/{host} {earlier}/hearthd {host}:")
@@ -291,29 +290,28 @@ def test_a_cluster_of_0_5_0_is_upgraded_while_a_program_calls(lab, earlier):
         process = start(f"cluster apply lab --program {earlier}/hearthd -- --limit {host}")
         assert f"{host}: serves in the cluster" in (output := process.communicate()[0]), output
     assert apply().count("needs no change") == 3
-    assert lab.nsctl("-o json cluster status").count('"0.5.0"') == 3
+    version = lab.run("", f"{earlier}/hearthd --version").split()[-1]
+    assert lab.nsctl("-o json cluster status").count(f'"{version}"') == 3
 
     with Callers(lab, "bench", ["retry"]) as callers:
         callers.go()
-        assert apply(THIS_PROGRAM).count("in place of hearthd 0.5.0") == 3
+        assert apply(THIS_PROGRAM).count(f"in place of hearthd {version}") == 3
         calls = callers.calls()
     assert all(len(it) > 10 and not any(call["error"] for call in it) for it in calls.values()), calls
-    assert '"0.5.0"' not in lab.nsctl("-o json cluster status")
+    assert f'"{version}"' not in lab.nsctl("-o json cluster status")
 
 
 @debian
-@pytest.mark.parametrize(
-    "recorded_count",
-    [
-        pytest.param(2, id="last", marks=pytest.mark.release("last")),
-        # This release keeps no record of its runs.
-        pytest.param(1, id="7cedfdae", marks=[pytest.mark.release("7cedfdae"), pytest.mark.full]),
-    ],
-)
-def test_hosts_that_an_earlier_release_has_set_up_are_upgraded(lab, earlier, recorded_count):
+@pytest.mark.parametrize("has_record", [True, pytest.param(False, marks=pytest.mark.full)])
+def test_hosts_that_the_last_release_has_set_up_are_upgraded(lab, earlier, has_record):
     path = f'PATH={shlex.quote(earlier)}:"$PATH"'
     nsctl(f"cluster init {' '.join(VOTERS)} --out lab {WITH_ADDRESS}", variables=path)
     apply(variables=path)
+    if not has_record:
+        # As release 0.6.0 has left them.
+        Path("lab/admin/applied.txt").unlink()
+        for host in VOTERS:
+            lab.run(host, "rm /etc/hearth/.applied")
     lab.nsctl("register lab.lamp PYRO:lamp@bench:4002")
     version = f'"{nsctl("--version", variables=path).split()[-1]}"'
     assert lab.nsctl("-o json cluster status").count(version) == 3
@@ -321,7 +319,7 @@ def test_hosts_that_an_earlier_release_has_set_up_are_upgraded(lab, earlier, rec
     assert version not in lab.nsctl("-o json cluster status")
     assert stops(lab) == [1, 1, 1]
     runs = Path("lab/admin/applied.txt").read_text().splitlines(keepends=True)
-    assert len(runs) == recorded_count
+    assert len(runs) == 1 + has_record
     for host in VOTERS:
         assert lab.run(host, "cat /etc/hearth/.applied") == runs[-1]
         assert Path("lab/admin/apply/hearthd.service").read_text() in lab.run(host, "systemctl cat hearthd")
@@ -331,7 +329,6 @@ def test_hosts_that_an_earlier_release_has_set_up_are_upgraded(lab, earlier, rec
 
 @debian
 @pytest.mark.full
-@pytest.mark.release("last")
 @pytest.mark.machines("alpha")
 def test_a_site_can_still_run_the_playbook_that_the_last_release_has_written(lab, earlier):
     path = f'PATH={shlex.quote(earlier)}:"$PATH"'

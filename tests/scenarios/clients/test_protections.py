@@ -33,7 +33,6 @@ def readiness(lab: Lab, host: str) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.release("last")
 @pytest.mark.hosts(*VOTERS, "desk")
 def test_voters_of_the_last_release_close_a_learner_and_are_upgraded_node_by_node(lab: Lab, earlier: str) -> None:
     lab.run("", f"{earlier}/nsctl cluster init {' '.join(VOTERS)} --out lab")

@@ -155,8 +155,7 @@ def test_verify_fails_until_keepalived_runs_the_directorys_file(lab):
 
 
 @pytest.mark.full
-@pytest.mark.release("08849d7c")
-def test_a_cluster_of_0_5_0_upgrades_behind_a_firewall_with_health_as_its_gate(lab, earlier):
+def test_the_last_release_upgrades_behind_a_firewall_with_health_as_its_gate(lab, earlier):
     new_path = os.environ["PATH"]
     os.environ["PATH"] = f"{earlier}:{new_path}"
     cluster = Cluster(lab, Setup(), random.Random(1))

@@ -1,13 +1,11 @@
 # shellcheck shell=bash disable=SC2029 # the commands for ssh are meant to expand here
-# The cluster and the checks behind by_hand.md. INIT is the nsctl that sets it up, with the options in DATA_DIR. Each
+# The cluster and the checks behind by_hand.md. It starts from `lab`, whose data directory is DATA_DIR if that is set. Each
 # change first misses a step.
 
 # shellcheck source=tests/scenarios/cluster_init/steps.sh
 . "${PAGE%/*}/steps.sh"
 
 hosts="alpha beta gamma bench"
-"$INIT" cluster init alpha beta gamma --out lab ${DATA_DIR:+--data-dir "$DATA_DIR"}
-"$INIT" cluster init --add bench --learner --out lab
 cp lab/admin/access.toml first-rules.toml
 for host in $hosts; do
     scp -rp "lab/$host" "$host:"

@@ -16,6 +16,7 @@ from unittest.mock import patch
 import pytest
 from lab.isolation import ROOT
 from lab.lab import FLOATING, PROXY, VOTERS, Callers, edit
+from lab.stored import extract_lab
 from lab.processes import PATIENCE, until
 
 PATIENT = "call-timeout = 600"
@@ -274,12 +275,16 @@ def test_unicast_works_with_ipv6(lab):
     outlive_without_multicast(lab, "fd09::100", "fd09::{}")
 
 
-def found_with_earlier_programs(lab, earlier, vrrp_id=None):
-    with patch.dict(os.environ, PATH=f"{earlier}:{os.environ['PATH']}"):
-        lab.init(settings=PATIENT)
-        for file in Path("lab").glob("*/keepalived.conf") if vrrp_id else []:
+def found_with_the_files_of_0_5_0(lab, earlier, vrrp_id=None):
+    extract_lab("08849d7c", "founded")
+    for host in VOTERS:
+        with open(f"lab/{host}/hearthd.toml", "a") as settings:
+            settings.write(f"{PATIENT}\n")
+        if vrrp_id:
+            file = Path(f"lab/{host}/keepalived.conf")
             file.write_text(re.sub(r"virtual_router_id \d+", f"virtual_router_id {vrrp_id}", file.read_text()))
-        lab.update()
+        lab.run("", f"scp -rp lab/{host} {host}:")
+    with patch.dict(os.environ, PATH=f"{earlier}:{os.environ['PATH']}"):
         lab.start_keepalived()
         lab.start()
         lab.settle()
@@ -302,12 +307,11 @@ def reload_keepalived(lab, host):
 
 
 @pytest.mark.full
-@pytest.mark.release("08849d7c")
 def test_hosts_change_from_the_file_of_0_5_0_one_by_one(lab, earlier):
-    found_with_earlier_programs(lab, earlier)
+    found_with_the_files_of_0_5_0(lab, earlier)
     assert "`nsctl cluster update` writes a better one" in verified(lab)
     assert "reload-or-restart keepalived" in lab.update()
-    # The holder comes first, and its node is still that of 0.5.0. Each node comes back as today's.
+    # The holder comes first, and its node is still that of the last release. Each node comes back as today's.
     first = lab.settle()
     for host in [first, *others(first)]:
         assert_it_has_stayed = watch(lab, lab.settle())
@@ -323,9 +327,8 @@ def test_hosts_change_from_the_file_of_0_5_0_one_by_one(lab, earlier):
 
 
 @pytest.mark.full
-@pytest.mark.release("08849d7c")
 def test_an_id_that_was_edited_for_0_5_0_reaches_a_new_voter(lab, earlier):
-    found_with_earlier_programs(lab, earlier, vrrp_id=7)
+    found_with_the_files_of_0_5_0(lab, earlier, vrrp_id=7)
     assert "edited virtual_router_id" in verified(lab)
     with open("lab/admin/cluster.toml", "a") as plan:
         plan.write('[[voter]]\nhost = "desk"\n')

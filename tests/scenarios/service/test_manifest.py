@@ -19,7 +19,6 @@ def environment(host: str) -> dict[str, str]:
 
 
 @pytest.mark.slow
-@pytest.mark.release("last")
 @pytest.mark.hosts(*VOTERS)
 def test_pods_are_upgraded_one_by_one_and_nsctl_administers_in_each(lab: Lab, earlier: str) -> None:
     prefixes = {}
