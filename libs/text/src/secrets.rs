@@ -122,17 +122,18 @@ impl Secrets {
             return Err(SecretsError::Ambiguous);
         }
         let text = String::from_utf8_lossy(bytes);
-        let text = text.trim_start_matches('\u{feff}');
-        let has_lines =
-            text.chars().all(is_printed) && (text.starts_with("# ") || text.ends_with('\n'));
-        if (has_lines || error.is_none()) && content_lines(text).next().is_none() {
+        let text = text.trim_matches(['\u{feff}', '\0', '\x1a']);
+        // Text in an encoding of one byte per character has no control characters, but one random key in forty has none either.
+        let may_be_text = error.is_none() || text.chars().all(is_printed);
+        if may_be_text && content_lines(text).next().is_none() {
             return Err(SecretsError::OnlyComments);
         }
+        let has_lines = text.ends_with('\n') || text.starts_with('#') || text.contains("\n#");
         Ok(Self {
             listed: vec![bytes.trim_ascii().into()],
             undecoded: Vec::new(),
             is_terminated: false,
-            flaw: error.filter(|_| has_lines),
+            flaw: error.filter(|_| may_be_text && has_lines),
         })
     }
 }

@@ -157,6 +157,9 @@ fn a_file_without_a_key_is_refused_in_any_encoding() {
         b"#Schl\xfcssel des Labors\r\n".to_vec(),
         b"# \xea\xeb\xfe\xf7\n".to_vec(),
         b"#the lab\x1a".to_vec(),
+        b"#Schl\xfcssel des Labors".to_vec(),
+        b"\n#the lab\r\n#Schl\xfcssel".to_vec(),
+        b"# put the key here\n\0".to_vec(),
     ]);
     for form in comments {
         let found = Secrets::parse(&form, 8);
@@ -212,12 +215,17 @@ fn random_bytes_are_one_key_and_never_another() {
             // Only what also reads as a text is refused.
             let reads_as_text = decode(&key).is_ok()
                 || matches!(key[..], [_, 0, _, 0, ..] | [0, _, 0, _, ..])
-                || key.starts_with(b"# ");
+                || key.trim_ascii_start().starts_with(b"#")
+                    && !key[..key.len() - 1]
+                        .iter()
+                        .any(|it| matches!(it, 0..9 | 14..32 | 127));
             if found.is_ok() || !reads_as_text {
                 assert_eq!(found, Ok(vec![key.trim_ascii().to_vec()]), "{key:x?}");
             }
         }
     }
+    let remark = Secrets::parse(b"0123456789abcdef\n#Schl\xfcssel", 1).unwrap();
+    assert!(remark.flaw.is_some());
     let latin = Secrets::parse(b"# Schl\xfcssel\n0123456789abcdef\n", 1).unwrap();
     assert_eq!(latin.listed, [b"# Schl\xfcssel\n0123456789abcdef"]);
     assert!(matches!(
