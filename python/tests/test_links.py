@@ -80,3 +80,11 @@ def test_an_interpreter_in_any_folder_can_run_the_scripts(tmp_path: Path, monkey
 def test_a_missing_directory_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["link", str(tmp_path / "absent")]) == 1
     assert "absent is not a directory" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("text", "seconds"), [("90", 90), ("90s", 90), ("1.5 min", 90), ("250ms", 0.25), ("1h", 3600)])
+def test_the_timeout_of_the_proxy_may_have_a_unit(monkeypatch, text, seconds):
+    calls = []
+    monkeypatch.setattr("hearth.proxy.run", lambda *arguments: calls.append(arguments))
+    assert main(["proxy", "alpha", "--timeout", text]) == 0
+    assert calls[0][2] == seconds

@@ -426,8 +426,8 @@ def test_removals_that_the_history_cannot_tell_exactly_are_refused(tmp_path):
         assert "no removal since 1h" in refused(node, "1h")
         fill(ns, "ab")
         ns.remove("a")
-        assert "begins with 'a*'" in refused(node, "1h", "--prefix", "a*")
-        for text in "", "1798832190425015", "soon", "10 parsecs", "9" * 30 + "h":
+        assert "begins with 'a*'" in refused(node, "3600", "--prefix", "a*")
+        for text in "", "1799116771", "soon", "10 parsecs", "9" * 30 + "h":
             assert re.search(f"invalid revision '{text}'.*10m", refused(node, text, code=1))
         assert "another registry" in refused(node, "10.5")
         for words in ["1.0", "--since", "1h"], ["1.0", "--prefix", "a"], [], ["--since", "1h", "--prefix", ""]:

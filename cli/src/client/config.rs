@@ -270,7 +270,8 @@ impl Config {
             Some(())
         });
         read("PYRO_MAX_MESSAGE_SIZE", Expected::Number, &mut |value| {
-            let len: usize = python_int(value)?.try_into().ok()?;
+            let len = hearth_text::parse_size(value).or_else(|| python_int(value)?.try_into().ok());
+            let len: usize = len?.try_into().ok()?;
             if len > 0 {
                 config.connect.limits.message_len_max = len;
             }
@@ -389,6 +390,17 @@ mod tests {
     fn a_timeout_of_zero_waits_for_ever() {
         let config = with(&[("PYRO_COMMTIMEOUT", "0.0")]).expect("a valid configuration");
         assert_eq!(config.connect.timeout, None);
+    }
+
+    #[test]
+    fn a_duration_and_a_size_may_have_a_unit() {
+        let config = with(&[
+            ("PYRO_COMMTIMEOUT", "2m"),
+            ("PYRO_MAX_MESSAGE_SIZE", "1MiB"),
+        ])
+        .expect("a valid configuration");
+        assert_eq!(config.connect.timeout, Some(Duration::from_secs(120)));
+        assert_eq!(config.connect.limits.message_len_max, 1 << 20);
     }
 
     #[test]

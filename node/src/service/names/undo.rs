@@ -184,8 +184,12 @@ impl Service {
         since: &str,
         prefix: &str,
     ) -> Result<Revision, ServiceError> {
-        // A revision has a dot, so of the bare numbers only whole ones are seconds. A long one is a revision that was cut.
-        let is_revision = since.parse::<f64>().is_ok() && since.parse::<u32>().is_err();
+        // A revision has a dot, so of the bare numbers only whole ones are seconds. Those beyond a year are rather a Unix
+        // time, or a revision that was cut.
+        let is_seconds = since
+            .parse()
+            .is_ok_and(|seconds: u32| seconds <= 366 * 86_400);
+        let is_revision = since.parse::<f64>().is_ok() && !is_seconds;
         let Some(age) = hearth_text::parse_duration(since).filter(|_| !is_revision) else {
             let expected = "one such as 1798832190425015.0, or a duration such as 90s, 10m or 2h";
             return self.past_revision(since, expected).await;

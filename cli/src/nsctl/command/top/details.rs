@@ -43,8 +43,7 @@ pub(super) fn of_name(survey: &Survey, name: &Record, nsctl: &[String]) -> Detai
     }
 }
 
-/// Returns the expression by which a Python program gets a proxy for a name.
-/// Returns the call that makes a proxy. A string of TOML is one of Python too.
+/// Returns the expression by which a Python program gets a proxy for a name. A string of TOML is one of Python too.
 fn python(survey: &Survey, name: &str) -> String {
     let ends_object = |it: char| it == '@' || it.is_whitespace() || it.is_control();
     if name.is_empty() || name.contains(ends_object) {
