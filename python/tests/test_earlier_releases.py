@@ -76,7 +76,7 @@ def test_the_last_release_and_this_one_serve_each_others_clients(old, earlier, m
 
         nsctl("register lamp PYRO:lamp@desk:4002")
         assert int(nsctl("lock stage -- printenv FENCING_TOKEN")) > 0
-        for line in "list", "get lamp", "history lamp", "export", "top", "watch --since 0.0 --count 1 lamp":
+        for line in "list", "get lamp", "history lamp", "export", "top --once", "watch --since 0.0 --count 1 lamp":
             assert "lamp" in nsctl(line), line
         nsctl("snapshot save names.snapshot")
         nsctl("remove lamp")

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
 
 use crate::cluster_init::Out;
-use crate::support::{Finished, nsctl, run};
+use crate::support::{Finished, Python, RealServer, nsctl, run};
 
 const HOSTS: [&str; 3] = ["a.invalid", "b.invalid", "c.invalid"];
 
@@ -199,6 +199,31 @@ fn an_unfit_host_is_refused_with_the_way_out() {
     );
     assert!(plan(&out, &json!({})).stderr.contains("ReadWritePaths"));
     plan(&out, &json!({"service": {"writable": ["/srv"]}})).done();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_cluster_that_is_too_old_is_refused_before_a_voter_is_restarted() {
+    let old = RealServer::start_script(&Python::find(), "cluster_double.py", &["pyro5", "old"]);
+    let out = Out::new();
+    out.json(&[&format!("127.0.0.1:{}", old.port())]);
+    // The key that the double accepts.
+    for dir in ["admin", "127.0.0.1"] {
+        fs::write(out.path(&format!("{dir}/cluster.key")), "the second key\n").unwrap();
+    }
+    let facts = json!({"machine": "a", "installed": {"digest": "00", "version": "hearthd 0.6.0"}});
+    let visit = json!({"login": {"rc": 0}, "inspection": {"rc": 0, "stdout": facts.to_string()}, "trial": {"skipped": true}});
+    let choices = json!({
+        "visits": {"127.0.0.1": visit}, "is_dry": true, "has_program": false, "rejoin": false, "renew_certificates": false,
+    });
+    let told = cluster(
+        &out,
+        "playbook-step",
+        &["-o", "json"],
+        &json!({"plan": choices}).to_string(),
+    );
+    assert_eq!(told.code, Some(4), "{told:?}");
+    assert!(told.stderr.contains("to 0.8.0 first"), "{told:?}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 """A daemon of the real Pyro4 or Pyro5 with the object `Hearth.Cluster`, whose answers are made up.
 
-usage: cluster_double.py pyro4|pyro5 healthy|ailing
+usage: cluster_double.py pyro4|pyro5 healthy|ailing|old
 """
 
 import hmac
@@ -20,7 +20,7 @@ def member(number, **items):
     return dict({
         "id": number, "peer_addr": "10.0.0.%d:9092" % number, "ns_addr": "10.0.0.%d:9090" % number,
         "role": "follower", "voter": True, "last_applied": 120, "last_log_index": 121, "lag": 0,
-        "state_hash": "5e" * 16, "name_count": 17, "snapshot_index": None, "purged_index": 100, "version": "0.8.0",
+        "state_hash": "5e" * 16, "name_count": 17, "snapshot_index": None, "purged_index": 100, "version": "0.6.0" if state == "old" else "0.8.0",
         "disk_free": 1 << 40, "ready": True, "alarms": [], "reachable": True, "error": None,
         "promotes_itself": False}, **items)
 
@@ -52,6 +52,8 @@ class Cluster:
                         {"kind": "alarm", "node": 1, "severity": "error", "text": "disk nearly full"}]
             health.update(healthy=False, ready=False, leader=None, alarms=["disk nearly full"], findings=findings,
                           reason="no leader for 4 s; disk nearly full", voters_ready=1, may_fail=0, may_stop=[])
+        if state == "old":
+            del health["findings"], health["may_stop"]
         return health
 
     def add(self, node_id=None):

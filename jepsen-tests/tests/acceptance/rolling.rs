@@ -231,10 +231,11 @@ async fn a_cluster_with_nearly_full_disks_is_upgraded_and_still_removes_names() 
     for node in cluster.nodes() {
         node.volume().unwrap().clear().unwrap();
     }
-    cluster
-        .wait_until_healthy(1, RECOVERY_TIMEOUT)
-        .await
-        .unwrap();
+    let has_room = async || match cluster.nsctl(1, &["cluster", "health"]).await.unwrap() {
+        ran if ran.code == Some(0) && !ran.printed.contains("full") => Ok(()),
+        ran => Err(ran.printed),
+    };
+    until("room", RECOVERY_TIMEOUT, has_room).await.unwrap();
     let mut client = Client::new(0, cluster.endpoints(), &Arc::default());
     assert!(
         hold(&mut client, "held")

@@ -71,7 +71,7 @@ def views(cluster, host, witness):
         api, own_verdict, verdict, table, broadcast = pool.map(lambda ask: ask(), questions)
     member = next((it for it in api.get("members", []) if it["id"] == api["answered_by"]), {})
     own = [own_verdict, api.get("health", {}), member]
-    row = re.search(rf"(?m)^\d+ +\S+ +\w+ +(\w+) .* {host}:9092", table)
+    row = re.search(rf"(?m)^\d+ +\S+ +\S+ +\w+ +(\w+) .* {host}:9092", table)
     return {
         **{place: it.get("ready") for place, it in zip(OWN_VERDICTS, own, strict=True)},
         "/livez": passes(host, "livez"),
