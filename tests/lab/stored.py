@@ -10,7 +10,7 @@ RELEASES = Path(__file__).resolve().parents[1] / "releases"
 
 
 def extract_lab(commit: str, name: str) -> None:
-    """Creates `lab` in the working directory, with certificates that are signed again, because the stored ones expire."""
+    """Creates `lab` here. It signs the certificates again, because the stored ones expire."""
     Path("lab").mkdir()
     archive = RELEASES / commit / "lab.tar.xz"
     subprocess.run(["tar", "-xf", archive, "-C", "lab", "--strip-components=2", f"./{name}"], check=True)

@@ -16,8 +16,8 @@ from unittest.mock import patch
 import pytest
 from lab.isolation import ROOT
 from lab.lab import FLOATING, PROXY, VOTERS, Callers, edit
-from lab.stored import extract_lab
 from lab.processes import PATIENCE, until
+from lab.stored import extract_lab
 
 PATIENT = "call-timeout = 600"
 #: No election takes a node's majority away, however slow the machine is.
