@@ -293,7 +293,7 @@ class _Claim:
             try:
                 lease = grant(self.name, wanted)
             except TypeError:
-                # A node of 0.8.0 takes no id. After a lost response, the name would make this program give way to itself.
+                # A node of 0.8.0 takes no id. After a lost response, the name would make us give way to ourselves.
                 lease = grant() if was_in_doubt else grant(self.name)
         except self.errors.PyroError as error:
             self._is_in_doubt = was_in_doubt or str(error).startswith(OUTCOME_UNKNOWN)
