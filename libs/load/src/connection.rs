@@ -11,8 +11,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::LoadError;
 
-/// The number of bytes that one read can bring.
-const INBOX_LEN: usize = 16 << 10;
+/// The number of bytes that one read can bring, at first and at most. A small inbox makes a new connection cheap.
+const INBOX_LEN_MIN: usize = 1 << 10;
+const INBOX_LEN_MAX: usize = 64 << 10;
 
 /// An open socket, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -55,7 +56,7 @@ impl Connection {
             options,
             seq: 0,
             out: Vec::new(),
-            inbox: Vec::with_capacity(INBOX_LEN),
+            inbox: Vec::with_capacity(INBOX_LEN_MIN),
         }
     }
 
@@ -211,7 +212,9 @@ impl Connection {
 
     /// Replaces the inbox by the next bytes.
     async fn read(&mut self) -> Result<(), LoadError> {
+        let wanted_len = INBOX_LEN_MAX.min(2 * self.inbox.len());
         self.inbox.clear();
+        self.inbox.reserve_exact(wanted_len);
         let reading = self.stream.read_buf(&mut self.inbox);
         let count = match self.options.timeout {
             None => reading.await,
