@@ -256,7 +256,8 @@ def test_a_refusal_ends_the_wait_once_no_match_is_left(hearth_ns, workers):
 
 
 def test_a_daemon_of_the_other_pyro_is_explained(hearth_ns, workers):
-    workers.start()
+    # Where localhost has both addresses, Pyro4 takes 127.0.0.1 and Pyro5 takes ::1.
+    workers.start(host="127.0.0.1")
     other = hearth.pyro.Family("Pyro5" if workers.pyro.name == "Pyro4" else "Pyro4")
     with pytest.raises(other.errors.ProtocolError, match=f"this is a proxy of {other.name}; "):
         hearth.Proxy(other.URI(NAMED), timeout=PATIENCE).pid()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import lzma
 import shutil
 import subprocess
 from pathlib import Path
@@ -11,9 +12,10 @@ RELEASES = Path(__file__).resolve().parents[1] / "releases"
 
 def extract_lab(commit: str, name: str) -> None:
     """Creates `lab` here. It signs the certificates again, because the stored ones expire."""
+    # A fresh machine has no xz for tar to call.
+    archive = lzma.decompress((RELEASES / commit / "lab.tar.xz").read_bytes())
     Path("lab").mkdir()
-    archive = RELEASES / commit / "lab.tar.xz"
-    subprocess.run(["tar", "-xf", archive, "-C", "lab", "--strip-components=2", f"./{name}"], check=True)
+    subprocess.run(["tar", "--extract", "-C", "lab", "--strip-components=2", f"./{name}"], input=archive, check=True)
 
     def rewrite(file: Path, options: str) -> None:
         command = ["openssl", "x509", *options.split()]
