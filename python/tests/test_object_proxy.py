@@ -375,9 +375,11 @@ def test_a_signal_ends_the_wait(hearth_ns, workers):
     try:
         for seconds in 0.2, 1:
             with hung(worker), pytest.raises(TimeoutError, match="the alarm"):
-                signal.setitimer(signal.ITIMER_REAL, seconds)
+                # It rings again, because on a slow machine it may first hit a finalizer, which drops exceptions.
+                signal.setitimer(signal.ITIMER_REAL, seconds, 30)
                 proxy.pid()
     finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, before)
     assert proxy.pid() == worker.pid
 
