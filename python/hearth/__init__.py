@@ -19,16 +19,16 @@ Begin with the help of one of these, as in ``help(hearth.serve)``:
 - ``start_ns`` starts a name server, as Pyro's function of that name does.
 """
 
-from .changes import Watch
-from .client import Client, connect, wait_for, watch
-from .cluster import Cluster
-from .leases import Election, Publication, Term, elect, publish
-from .naming import BroadcastServer, NameServerDaemon, start_ns, start_ns_loop, startNS, startNSloop
-from .object_proxy import Proxy
+from .client.changes import Watch
+from .client.client import Client, connect, wait_for, watch
+from .embedded.cluster import Cluster
+from .leases.claim import Election, Publication, Term, elect, publish
+from .embedded.naming import BroadcastServer, NameServerDaemon, start_ns, start_ns_loop, startNS, startNSloop
+from .objects.proxy import Proxy
 from .programs import program
-from .records import Change, ChangePage, Record, RecordPage
-from .server import ConfigurationError, HearthError, Server, ServerError
-from .serving import serve
+from .client.records import Change, ChangePage, Record, RecordPage
+from .embedded.server import ConfigurationError, HearthError, Server, ServerError
+from .serving.serve import serve
 from .version import __version__
 
 __all__ = [

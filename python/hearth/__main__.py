@@ -2,7 +2,7 @@
 
 import sys
 
-from .platform import become
+from .common.platform import become
 from .programs import program
 
 try:

@@ -9,8 +9,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from . import proxy
-from .platform import SUFFIX
+from .forwarder import listener
+from .common.platform import SUFFIX
 from .programs import program
 from .version import __version__
 
@@ -64,12 +64,12 @@ def main(arguments: list[str] | None = None) -> int:
         "to a node that responds. When that node fails, they continue at another.",
     )
     command.add_argument("endpoints", metavar="ENDPOINTS", help="the nodes, such as alpha,beta,gamma:9190")
-    command.add_argument("--port", type=int, default=proxy.PORT, help="the port to listen on (default: %(default)s)")
+    command.add_argument("--port", type=int, default=listener.PORT, help="the port to listen on (default: %(default)s)")
     command.add_argument(
         "--timeout",
         metavar="SECONDS",
         type=_seconds,
-        default=proxy.TIMEOUT,
+        default=listener.TIMEOUT,
         help="how long a call waits while no node serves (default: %(default)g)",
     )
     command.add_argument("--no-learn", action="store_true", help="use no other members, as behind a tunnel or NAT")
@@ -78,7 +78,7 @@ def main(arguments: list[str] | None = None) -> int:
         if options.command == "link":
             return link(options.directory, options.force)
         try:
-            proxy.run(options.endpoints, options.port, options.timeout, not options.no_learn)
+            listener.run(options.endpoints, options.port, options.timeout, not options.no_learn)
         except ValueError as error:
             command.error(str(error))
         return 0

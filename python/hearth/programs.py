@@ -6,7 +6,7 @@ import importlib.metadata
 import os
 import sys
 
-from .platform import SUFFIX
+from .common.platform import SUFFIX
 
 #: The environment variable with the folder of other programs than the installed ones, for their developers.
 BIN_DIR = "HEARTH_BIN_DIR"

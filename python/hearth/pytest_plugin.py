@@ -13,11 +13,11 @@ from typing import Iterator
 
 import pytest
 
-from .cluster import Cluster
-from .endpoints import Endpoint
-from .nodes import FIXTURES
-from .pyro import families
-from .server import Server, inherited_environment
+from .embedded.cluster import Cluster
+from .common.endpoints import Endpoint
+from .client.nodes import FIXTURES
+from .common.pyro import families
+from .embedded.server import Server, inherited_environment
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -17,10 +17,10 @@ collect_ignore = [] if sys.platform == "win32" else ["test_windows.py"]
 
 #: The times after which a client takes a silent node for a failed one.
 SILENCE_LIMITS = [
-    "hearth.nodes.PATIENCE",
-    "hearth.leases.PATIENCE",
-    "hearth.leases._REVOKE_TIMEOUT",
-    "hearth.changes._CHECK_INTERVAL",
+    "hearth.client.nodes.PATIENCE",
+    "hearth.leases.claim.PATIENCE",
+    "hearth.leases.claim._REVOKE_TIMEOUT",
+    "hearth.client.changes._CHECK_INTERVAL",
 ]
 
 

@@ -22,8 +22,8 @@ from conftest import SILENCE_LIMITS, reserved_port
 from processes import ask_to_stop, pause, resume
 
 import hearth
-from hearth.channel import readable
-from hearth.pyro import Family
+from hearth.common.channel import readable
+from hearth.common.pyro import Family
 
 PATIENCE = 120.0
 URI = "PYRO:object@localhost:4001"

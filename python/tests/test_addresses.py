@@ -15,7 +15,7 @@ from lab.lab import OWN_ADDRESS as ADDRESS
 from test_start_ns import wait_until
 
 import hearth
-from hearth.addresses import _lasting, is_own
+from hearth.client.addresses import _lasting, is_own
 
 pytestmark = [pytest.mark.slow, pytest.mark.hosts()]
 

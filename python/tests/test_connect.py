@@ -29,8 +29,8 @@ from faults import (
 from processes import needs
 
 import hearth
-from hearth.endpoints import parse_endpoints
-from hearth.pyro import Family
+from hearth.common.endpoints import parse_endpoints
+from hearth.common.pyro import Family
 
 NOWHERE = f"127.0.0.1:{reserved_port()}"
 
@@ -139,8 +139,8 @@ def test_a_stale_connection_does_not_fail_a_write(pyro: str) -> None:
 
 def test_a_slow_call_stays_at_its_node(monkeypatch: pytest.MonkeyPatch) -> None:
     # The checks begin after the usual silence, but may take as long as a busy machine needs.
-    check = hearth.nodes.Nodes.check
-    monkeypatch.setattr(hearth.nodes.Nodes, "check", lambda nodes, endpoint, _: check(nodes, endpoint, PATIENCE))
+    check = hearth.client.nodes.Nodes.check
+    monkeypatch.setattr(hearth.client.nodes.Nodes, "check", lambda nodes, endpoint, _: check(nodes, endpoint, PATIENCE))
     with single_node("--lookup-wait", "2.5") as node, Tap(node) as tap:
         ns = hearth.connect(tap.location, timeout=1, pyro="Pyro5")
         patiently(ns.ping)
@@ -180,7 +180,7 @@ def test_a_fork_waits_for_the_destructors_of_finished_threads(hearth_ns, work):
     program = start_python(
         f"""import ctypes, os, sys, threading, hearth
 {PATIENT}
-hearth.threads._EXIT_TIMEOUT = {PATIENCE}
+hearth.common.threads._EXIT_TIMEOUT = {PATIENCE}
 libc, key, started = ctypes.CDLL(None), ctypes.c_uint(), []
 libc.pthread_key_create(ctypes.byref(key), libc.sleep)
 def at_start(*_):

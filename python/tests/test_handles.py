@@ -111,7 +111,7 @@ def test_each_ordinary_exit_gives_up_the_name(hearth_ns, first, ending, code):
 def test_a_wait_for_a_green_thread_times_out_quietly_and_lets_the_programs_timeout_pass(patch):
     program = start_python(
         f"{patch}\nfrom {'gevent' if 'gevent' in patch else 'eventlet'} import Timeout\n"
-        "from hearth import threads\n"
+        "from hearth.common import threads\n"
         "done = threads.Event(); thread = threads.start('a', done.wait)\n"
         "thread.join(0); thread.join(0.01); print(thread.is_alive())\n"
         "with Timeout(0.01, False): thread.join(600); print('swallowed')\n"
@@ -148,7 +148,7 @@ def keepers(name):
 
 
 def test_a_cell_that_runs_again_leaves_no_handle_behind(hearth_ns, patient, monkeypatch):
-    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", 0.5)
+    monkeypatch.setattr("hearth.leases.claim._RENEWAL_INTERVAL_MAX", 0.5)
     ns = hearth.connect()
     for uri in URI, URI, OTHER_URI:
         handle = hearth.publish("lamp", uri, ttl=600).start()
@@ -158,9 +158,9 @@ def test_a_cell_that_runs_again_leaves_no_handle_behind(hearth_ns, patient, monk
 
 
 def test_starts_that_overlap_do_not_end_each_other(hearth_ns, patient, monkeypatch):
-    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", 0.5)
+    monkeypatch.setattr("hearth.leases.claim._RENEWAL_INTERVAL_MAX", 0.5)
     both_have_registered = threading.Barrier(2, timeout=PATIENCE)
-    register = hearth.leases._Claim.register
+    register = hearth.leases.claim._Claim.register
 
     def register_and_wait(claim, if_revision, timeout):
         record = register(claim, if_revision, timeout)
@@ -172,7 +172,7 @@ def test_starts_that_overlap_do_not_end_each_other(hearth_ns, patient, monkeypat
     def publish():
         return hearth.publish("lamp", URI, ttl=600).start()._claim
 
-    monkeypatch.setattr("hearth.leases._Claim.register", register_and_wait)
+    monkeypatch.setattr("hearth.leases.claim._Claim.register", register_and_wait)
     ns = hearth.connect()
     with contextlib.ExitStack() as stack:
         for start in [Background(publish), Background(publish)]:

@@ -38,7 +38,7 @@ from processes import needs, press_ctrl_c
 from test_start_ns import wait_until
 
 import hearth
-from hearth.pyro import Family
+from hearth.common.pyro import Family
 
 #: Longer than any test, where nothing may expire.
 LONG = 600
@@ -65,7 +65,7 @@ def test_a_name_is_there_while_the_block_runs(hearth_ns: hearth.Server, pyro: st
 
 @pytest.mark.usefixtures("patient")
 def test_a_published_name_returns_but_yields_to_a_successor(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", 0.2)
+    monkeypatch.setattr("hearth.leases.claim._RENEWAL_INTERVAL_MAX", 0.2)
     with single_node() as node, Tap(node) as tap:
         ns = hearth.connect(node.location)
         with hearth.publish("a", URI, {"x"}, ttl=LONG, ns=tap.location):
@@ -120,7 +120,9 @@ WAITS = {
     "watch": "say(); next(hearth.watch('absent'))",
     "standby": f"say(); hearth.elect('a', {URI!r}).start()",
     "term": f"term = hearth.elect('b', {URI!r}, {LONG}).start(); say(); term.lost.wait()",
-    "last holder": f"hearth.leases.LastHolder.follow = lambda *_: say() or {LONG}; hearth.elect('b', {URI!r}).start()",
+    "last holder": (
+        f"hearth.leases.last_holder.LastHolder.follow = lambda *_: say() or {LONG}; hearth.elect('b', {URI!r}).start()"
+    ),
 }
 
 
@@ -128,7 +130,7 @@ WAITS = {
 def test_ctrl_c_ends_each_wait(hearth_ns: hearth.Server, wait: str) -> None:
     """On Windows, Ctrl-C interrupts neither a lock nor a socket."""
     program = start_python(
-        f"import hearth\nhearth.leases._REVOKE_TIMEOUT = {PATIENCE}\nsay = lambda: print(flush=True)\n"
+        f"import hearth\nhearth.leases.claim._REVOKE_TIMEOUT = {PATIENCE}\nsay = lambda: print(flush=True)\n"
         f"with hearth.publish('a', {URI!r}, ttl={LONG}):\n    {WAITS[wait]}"
     )
     try:
@@ -199,7 +201,7 @@ def test_an_unknown_outcome_is_resolved(hearth_ns: hearth.Server, fault: str, co
 @pytest.mark.parametrize("change", ["remove", "register"])
 def test_a_term_is_lost_with_its_name(hearth_ns: hearth.Server, change: str, monkeypatch: pytest.MonkeyPatch) -> None:
     # No renewal notices it.
-    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", LONG)
+    monkeypatch.setattr("hearth.leases.claim._RENEWAL_INTERVAL_MAX", LONG)
     ns = hearth.connect()
     with hearth.elect("a", URI, LONG) as term:
         ns.register("a.longer", URI)
@@ -222,16 +224,16 @@ def test_a_term_is_lost_before_the_next_begins_although_its_renewal_hangs(hearth
 @pytest.mark.usefixtures("patient")
 def test_a_term_counts_from_the_sending_of_a_renewal(hearth_ns: hearth.Server, monkeypatch: pytest.MonkeyPatch) -> None:
     """A clock that jumps stands for a response that takes long."""
-    real, ahead = hearth.platform.now, [0.0]
-    monkeypatch.setattr("hearth.platform.now", lambda: real() + ahead[0])
-    call = hearth.nodes.Connection.call
+    real, ahead = hearth.common.platform.now, [0.0]
+    monkeypatch.setattr("hearth.common.platform.now", lambda: real() + ahead[0])
+    call = hearth.client.nodes.Connection.call
 
     def slow_call(connection: Any, target: str, method: str, *rest: Any) -> Any:
         ahead[0] += LONG / 4 if method == "renew_lease" else 0
         return call(connection, target, method, *rest)
 
-    monkeypatch.setattr(hearth.nodes.Connection, "call", slow_call)
-    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", LONG)
+    monkeypatch.setattr(hearth.client.nodes.Connection, "call", slow_call)
+    monkeypatch.setattr("hearth.leases.claim._RENEWAL_INTERVAL_MAX", LONG)
     with hearth.elect("a", URI, LONG) as term:
         assert not term.lost.is_set()
         ahead[0] = LONG
@@ -239,7 +241,7 @@ def test_a_term_counts_from_the_sending_of_a_renewal(hearth_ns: hearth.Server, m
 
 
 def test_a_new_registry_ends_the_term_and_has_greater_tokens(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", LONG)
+    monkeypatch.setattr("hearth.leases.claim._RENEWAL_INTERVAL_MAX", LONG)
     with single_node("-s", used_store(tmp_path / "data")) as node, contextlib.ExitStack() as stack:
         terms = [stack.enter_context(hearth.elect("0", URI, LONG, node.location))]
         for _ in range(3):
@@ -275,7 +277,7 @@ def test_ctrl_c_at_any_moment_of_a_wait_leaves_the_event_usable(hearth_ns):
 
     with hearth.elect("a", URI, LONG) as term:
         for moment in range(30):
-            for event in (type(term.lost)(hearth.platform.now() + LONG), type(term._is_closed)()):
+            for event in (type(term.lost)(hearth.common.platform.now() + LONG), type(term._is_closed)()):
                 calls = itertools.count()
                 with contextlib.suppress(KeyboardInterrupt):
                     sys.setprofile(interrupt)

@@ -14,7 +14,7 @@ from test_programs import started
 from test_start_ns import answers
 
 from hearth.links import _NAMES, main
-from hearth.platform import SUFFIX
+from hearth.common.platform import SUFFIX
 from hearth.programs import program
 
 
@@ -85,6 +85,6 @@ def test_a_missing_directory_is_named(tmp_path: Path, capsys: pytest.CaptureFixt
 @pytest.mark.parametrize(("text", "seconds"), [("90", 90), ("90s", 90), ("1.5 min", 90), ("250ms", 0.25), ("1h", 3600)])
 def test_the_timeout_of_the_proxy_may_have_a_unit(monkeypatch, text, seconds):
     calls = []
-    monkeypatch.setattr("hearth.proxy.run", lambda *arguments: calls.append(arguments))
+    monkeypatch.setattr("hearth.forwarder.listener.run", lambda *arguments: calls.append(arguments))
     assert main(["proxy", "alpha", "--timeout", text]) == 0
     assert calls[0][2] == seconds

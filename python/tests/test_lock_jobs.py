@@ -21,7 +21,7 @@ from test_lock import runs
 from test_start_ns import wait_until
 
 import hearth
-from hearth.channel import readable
+from hearth.common.channel import readable
 
 pytestmark = pytest.mark.slow
 

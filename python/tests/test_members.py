@@ -24,7 +24,7 @@ from faults import (
 from test_start_ns import wait_until
 
 import hearth
-from hearth.pyro import Family
+from hearth.common.pyro import Family
 from hearth.pytest_plugin import _found_by_pyro
 
 

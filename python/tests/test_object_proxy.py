@@ -26,7 +26,7 @@ from test_start_ns import wait_until
 from workers import POOL, kill, workers_fixture  # noqa: F401
 
 import hearth
-from hearth import attempt
+from hearth.objects import attempt
 
 pytestmark = both_pyros
 NAMED = "PYRONAME:worker"
@@ -35,8 +35,8 @@ NAMED = "PYRONAME:worker"
 @pytest.fixture
 def unhurried(patient, monkeypatch):
     """For tests that count attempts, or have a short timeout: a worker on a busy machine does not count as silent."""
-    monkeypatch.setattr("hearth.finder._HEAD_START", PATIENCE)
-    monkeypatch.setattr("hearth.finder._ANSWER_TIME_MIN", PATIENCE)
+    monkeypatch.setattr("hearth.objects.finder._HEAD_START", PATIENCE)
+    monkeypatch.setattr("hearth.objects.finder._ANSWER_TIME_MIN", PATIENCE)
 
 
 def moves(caplog):
@@ -54,7 +54,7 @@ def test_new_proxies_spread_over_the_living_workers(hearth_ns, workers):
 
 
 def test_a_frozen_worker_is_left_out_and_gets_one_connection(hearth_ns, workers, monkeypatch):
-    monkeypatch.setattr("hearth.attempt._SILENCE_AGE_MAX", 10 * PATIENCE)
+    monkeypatch.setattr("hearth.objects.attempt._SILENCE_AGE_MAX", 10 * PATIENCE)
     frozen, living = workers.pool(2)
     with hung(frozen):
         assert {workers.proxy(POOL).pid() for _ in range(60)} == {living.pid}
@@ -76,8 +76,8 @@ def test_a_silent_machine_with_many_workers_costs_one_try(hearth_ns, workers, mo
         listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(30)]
         for number, listener in enumerate(listeners):
             ns.register(f"silent.{number}", f"PYRO:a@127.0.0.1:{listener.getsockname()[1]}", metadata={"worker"})
-        tried, begin = [], hearth.finder.Finder._try
-        monkeypatch.setattr("hearth.finder.Finder._try", lambda self, match: tried.append(match) or begin(self, match))
+        tried, begin = [], hearth.objects.finder.Finder._try
+        monkeypatch.setattr(hearth.objects.finder.Finder, "_try", lambda self, it: tried.append(it) or begin(self, it))
         assert workers.proxy(POOL).pid() == living.pid
     assert any(match.endswith(f"@{living.location}") for match in tried[:2])
 
@@ -152,9 +152,9 @@ def test_it_stays_with_a_daemon_that_answers_and_remembers_no_address(hearth_ns,
 def test_it_survives_the_node_that_pyro_finds(hearth_cluster, workers, monkeypatch):
     worker = workers.start(ns=endpoints(*hearth_cluster.nodes))
     # As in a program whose PYRO_NS_HOST is one node.
-    monkeypatch.setattr("hearth.nodes.FIXTURES", {})
+    monkeypatch.setattr("hearth.client.nodes.FIXTURES", {})
     assert workers.proxy(NAMED).pid() == worker.pid
-    (nodes,) = hearth.resolver._shared.values()
+    (nodes,) = hearth.objects.resolver._shared.values()
     wait_until(lambda: workers.proxy(NAMED).pid() and nodes.rotation._complete)
     hearth_cluster.nodes[0].kill()
     assert {workers.proxy(uri).pid() for uri in [NAMED, POOL] * 5} == {worker.pid}
@@ -258,7 +258,7 @@ def test_a_refusal_ends_the_wait_once_no_match_is_left(hearth_ns, workers):
 def test_a_daemon_of_the_other_pyro_is_explained(hearth_ns, workers):
     # Where localhost has both addresses, Pyro4 takes 127.0.0.1 and Pyro5 takes ::1.
     workers.start(host="127.0.0.1")
-    other = hearth.pyro.Family("Pyro5" if workers.pyro.name == "Pyro4" else "Pyro4")
+    other = hearth.common.pyro.Family("Pyro5" if workers.pyro.name == "Pyro4" else "Pyro4")
     with pytest.raises(other.errors.ProtocolError, match=f"this is a proxy of {other.name}; "):
         hearth.Proxy(other.URI(NAMED), timeout=PATIENCE).pid()
 
@@ -304,7 +304,7 @@ def tls(workers, tmp_path, monkeypatch):
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["thread", "multiplex"])
 def test_giving_up_on_a_tls_daemon_with_its_own_loop_does_not_harm_it(workers, tls, kind, monkeypatch):
-    monkeypatch.setattr("hearth.attempt._SILENCE_AGE_MAX", 10 * PATIENCE)
+    monkeypatch.setattr("hearth.objects.attempt._SILENCE_AGE_MAX", 10 * PATIENCE)
     frozen, living = workers.start("frozen", own_loop=True, environment={"PYRO_SERVERTYPE": kind}), workers.start()
     with hung(frozen):
         assert {workers.proxy(POOL).pid() for _ in range(30)} == {living.pid}
@@ -318,7 +318,7 @@ def test_an_exit_does_not_drop_a_tls_handshake(workers, tls):
     with hung(busy):
         program = start_python(
             f"import logging, hearth, {workers.pyro.Proxy.__module__}\n"
-            f"logging.basicConfig(level=logging.INFO); hearth.attempt._EXIT_DELAY_MAX = {PATIENCE}\n"
+            f"logging.basicConfig(level=logging.INFO); hearth.objects.attempt._EXIT_DELAY_MAX = {PATIENCE}\n"
             f"print(*{{hearth.Proxy({POOL!r}, timeout=None).pid() for _ in range(30)}})"
         )
         assert any(f"waiting for {busy.location} to finish a TLS handshake" in line for line in program.stderr)
@@ -339,7 +339,7 @@ def test_a_refused_certificate_is_raised_at_once(workers, tls, tmp_path):
 
 def test_proxies_share_a_connection_to_the_name_server(hearth_ns, workers, unhurried, monkeypatch):
     # The client keeps its connections once it has learned that the server is Hearth.
-    monkeypatch.setattr("hearth.rotation._MOMENT", PATIENCE)
+    monkeypatch.setattr("hearth.common.rotation._MOMENT", PATIENCE)
     workers.start()
     with Tap(hearth_ns) as tap:
         for _ in range(10):
@@ -360,7 +360,7 @@ def test_it_works_with_the_name_server_of_pyro_and_holds_none_of_its_threads(wor
             with hearth.connect(ns, pyro=name, timeout=PATIENCE) as client:
                 client.register("worker", hearth.connect().lookup("worker"), metadata={"worker"})
             assert call.result() == workers.proxy(NAMED, ns=ns).pid() == worker.pid
-            (nodes,) = hearth.resolver._shared.values()
+            (nodes,) = hearth.objects.resolver._shared.values()
             wait_until(lambda: workers.proxy(NAMED, ns=ns).pid() and not nodes._idle)
         finally:
             server.kill()
@@ -422,7 +422,7 @@ def test_ten_thousand_proxies_leave_nothing_behind(hearth_ns, workers, monkeypat
 
 
 def test_a_mistake_is_named(pyro):
-    uri, client = hearth.pyro.Family(pyro).URI, hearth.connect(pyro=pyro)
+    uri, client = hearth.common.pyro.Family(pyro).URI, hearth.connect(pyro=pyro)
     mistakes = [
         (TypeError, "invalid uri 7: ", [7], {}),
         (errors(pyro).PyroError, "invalid uri: 'lamp'; expected PYRONAME:", ["lamp"], {"ns": client}),
@@ -439,7 +439,7 @@ def test_a_mistake_is_named(pyro):
 
 
 def test_it_is_a_proxy_of_the_pyro_that_the_program_has_imported(pyro):
-    module = hearth.pyro.Family(pyro).Proxy.__module__
+    module = hearth.common.pyro.Family(pyro).Proxy.__module__
     code = f"import hearth, {module}\nproxy = hearth.Proxy({URI!r})\nprint(isinstance(proxy, {module}.Proxy), proxy)"
     output, log = start_python(code).communicate()
     assert output.startswith("True <hearth.Proxy at ") and output.endswith(f"not connected; for {URI}>\n") and not log

@@ -316,5 +316,5 @@ def test_a_bound_proxy(hearth_ns, workers):
         return len(pids), proxy.describe(proxy)[1].partition(":")[0]
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("hearth.finder._HEAD_START", PATIENCE)
+        patch.setattr("hearth.objects.finder._HEAD_START", PATIENCE)
         compare_programs(workers, program, ("`_pyroBind`", (1, "PYRO"), (1, "PYROMETA")))

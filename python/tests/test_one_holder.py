@@ -37,7 +37,7 @@ from processes import needs
 from test_start_ns import wait_until
 
 import hearth
-from hearth.lock_lease import new_lock_lease
+from hearth.leases.lock_lease import new_lock_lease
 
 pytestmark = pytest.mark.usefixtures("patient")
 
@@ -142,8 +142,8 @@ def test_a_server_that_has_lost_its_name_keeps_the_lock_while_a_call_runs(hearth
     program = start_python(
         f"import logging, time, Pyro5.api, hearth\nlogging.basicConfig()\n{PATIENT}"
         # For the gate, the ttl is over at once.
-        "import types, hearth.gate\n"
-        "hearth.gate.time = types.SimpleNamespace(sleep=time.sleep, monotonic=lambda: time.monotonic() * 1e6)\n"
+        "import types, hearth.serving.gate\n"
+        "hearth.serving.gate.time = types.SimpleNamespace(sleep=time.sleep, monotonic=lambda: time.monotonic() * 1e6)\n"
         "@Pyro5.api.expose\nclass Thing:\n    def work(self):\n        print(flush=True)\n"
         "        while not hearth.connect().list('done'):\n            time.sleep(0.05)\n"
         f"hearth.serve({{Thing: 'a'}}, standby=True, ttl={LONG})"
@@ -377,7 +377,7 @@ def test_a_newcomer_waits_for_its_ttl_after_a_restore(tmp_path: Path) -> None:
 @pytest.mark.parametrize("look", ["is_set", "wait"])
 def test_a_term_is_lost_in_a_suspend(hearth_ns: hearth.Server, look: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """In a suspend, only this clock goes on."""
-    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", LONG)
+    monkeypatch.setattr("hearth.leases.claim._RENEWAL_INTERVAL_MAX", LONG)
     read = time.clock_gettime
     with hearth.elect("a", URI, LONG) as term:
         waiting = Background(term.lost.wait)

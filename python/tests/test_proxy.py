@@ -35,14 +35,14 @@ from processes import needs, press_ctrl_c
 from test_start_ns import wait_until
 
 import hearth
-from hearth import frames
-from hearth.endpoints import Endpoint
-from hearth.failover import Search
+from hearth.common.endpoints import Endpoint
+from hearth.common.failover import Search
+from hearth.common.pyro import Family
+from hearth.forwarder import frames
+from hearth.forwarder.listener import _listen
+from hearth.forwarder.relay import Relay
+from hearth.forwarder.upstream import Upstream
 from hearth.links import main
-from hearth.proxy import _listen
-from hearth.pyro import Family
-from hearth.relay import Relay
-from hearth.upstream import Upstream
 
 SERIALIZERS = ["serpent", "json", "marshal", "msgpack"]
 
@@ -171,7 +171,7 @@ def test_tls_passes_through_to_a_node_that_responds(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has TCP_QUICKACK")
 def test_the_end_of_a_tls_handshake_is_acknowledged_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hearth.relay.Search", lambda *given: Search(*given, patience=PATIENCE))
+    monkeypatch.setattr("hearth.forwarder.relay.Search", lambda *given: Search(*given, patience=PATIENCE))
     record = b"\x16\x03\x03\x00\x05hello"
     with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as client:
         accepted = listener.accept()[0]
@@ -318,7 +318,7 @@ def test_port_0_finds_a_port_that_is_free_at_all_addresses(monkeypatch):
         opened.append(real(address, **options))
         return opened[-1]
 
-    monkeypatch.setattr("hearth.proxy._own_addresses", lambda: {"127.0.0.1", "127.0.0.2"})
+    monkeypatch.setattr("hearth.forwarder.listener._own_addresses", lambda: {"127.0.0.1", "127.0.0.2"})
     monkeypatch.setattr(socket, "create_server", create_server)
     with contextlib.ExitStack() as stack:
         first, second = _listen(0, stack)

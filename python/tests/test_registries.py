@@ -115,7 +115,7 @@ def test_a_standby_does_not_wander_into_a_stray_server(monkeypatch, programs, tm
 
 
 def test_a_client_follows_another_registry_at_its_given_address_and_says_so(hearth_ns, caplog, monkeypatch):
-    monkeypatch.setattr(hearth.rotation, "_LEARN_INTERVAL", 0)
+    monkeypatch.setattr(hearth.common.rotation, "_LEARN_INTERVAL", 0)
     ns = learned(hearth.connect())
     hearth_ns.kill()
     hearth_ns.start()
@@ -205,7 +205,7 @@ def test_a_holder_whose_right_was_revoked_logs_the_denial(hold, tmp_path, monkey
     def warnings():
         return [text for text in caplog.messages if text.startswith(("cannot keep a ", "cannot renew "))]
 
-    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", 0.2)
+    monkeypatch.setattr("hearth.leases.claim._RENEWAL_INTERVAL_MAX", 0.2)
     rules = tmp_path / "access.toml"
     rules.write_text('[[rule]]\nwho = "anyone"\nmay = ["read", "write:a"]\n')
     with single_node("-p", "0", "--access", str(rules)) as node, hold("a", URI, ttl=600, ns=node.location):

@@ -11,7 +11,7 @@ from test_handles import GREEN
 from test_start_ns import wait_until
 
 import hearth
-from hearth.pyro import Family
+from hearth.common.pyro import Family
 
 PROGRAM = """
 import os, time, hearth, {module} as pyro

@@ -16,9 +16,9 @@ from faults import OTHER_URI, PATIENCE, URI, Background, Tap, single_node
 from test_start_ns import wait_until
 
 import hearth
-from hearth.last_holder import LastHolder
-from hearth.leases import Election
-from hearth.nodes import REGISTRY, Nodes
+from hearth.client.nodes import REGISTRY, Nodes
+from hearth.leases.claim import Election
+from hearth.leases.last_holder import LastHolder
 
 pytestmark = pytest.mark.usefixtures("patient")
 crowds = pytest.mark.parametrize("count", [20, pytest.param(200, marks=pytest.mark.full)])
@@ -70,7 +70,7 @@ class Contest:
         return next(int(line.split()[1]) for line in lines if line.startswith("hearth_commands_applied_total"))
 
     def grant(self, name: str) -> Any:
-        nodes = hearth.client.nodes_of(self.ns, URI)
+        nodes = hearth.client.client.nodes_of(self.ns, URI)
         return nodes.write(nodes.search(), REGISTRY, "grant_lease", LONG, name)
 
 

@@ -13,7 +13,7 @@ import pytest
 from faults import PATIENCE, URI, both_pyros, errors, proxy_for, stock_proxy
 
 import hearth
-from hearth.addresses import is_taken
+from hearth.client.addresses import is_taken
 from hearth.links import main
 
 WAYS_OUT = {
@@ -84,12 +84,12 @@ def rules(request, monkeypatch):
         real(sock, (address[0], 0))
 
     monkeypatch.setattr(socket.socket, "bind", bind)
-    monkeypatch.setattr("hearth.addresses.sys", SimpleNamespace(platform=request.param))
+    monkeypatch.setattr("hearth.client.addresses.sys", SimpleNamespace(platform=request.param))
 
 
 @pytest.mark.usefixtures("rules")
 def test_a_socket_at_all_addresses_keeps_its_port(monkeypatch, capsys):
-    monkeypatch.setattr("hearth.proxy._serve", lambda *_: None)
+    monkeypatch.setattr("hearth.forwarder.listener._serve", lambda *_: None)
     monkeypatch.setattr("signal.signal", lambda *_: None)
     with socket.socket() as holder:
         holder.bind(("0.0.0.0", 0))
@@ -114,7 +114,7 @@ def test_a_proxy_comes_back_at_its_port(original):
 
 
 def test_two_proxies_do_not_share_a_port(original, monkeypatch, capsys):
-    monkeypatch.setattr("hearth.proxy._serve", lambda *_: None)
+    monkeypatch.setattr("hearth.forwarder.listener._serve", lambda *_: None)
     with proxy_for(original) as first:
         assert main(["proxy", original, "--port", str(first.port)]) == 1
     assert "the port is in use" in capsys.readouterr().err

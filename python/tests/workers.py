@@ -9,7 +9,7 @@ import pytest
 from faults import PATIENCE
 
 import hearth
-from hearth.pyro import Family
+from hearth.common.pyro import Family
 
 POOL = "PYROMETA:worker"
 PROGRAM = Path(__file__).with_name("worker.py")
@@ -59,8 +59,8 @@ def kill(worker):
 def workers_fixture(pyro, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     # Each test is a new program.
-    monkeypatch.setattr("hearth.resolver._shared", {})
-    monkeypatch.setattr("hearth.attempt._silent_at", {})
+    monkeypatch.setattr("hearth.objects.resolver._shared", {})
+    monkeypatch.setattr("hearth.objects.attempt._silent_at", {})
     started = Workers(pyro)
     yield started
     for worker in started.started:

@@ -143,7 +143,7 @@ class Reference:
         if name.endswith("Error"):
             yield f"It is a subclass of {' and '.join(f'`{base}`' for base in self.package[name].bases)}."
         if attributes := [self.attribute(member, item) for member in members(item) if member.is_attribute]:
-            is_dict = item.canonical_path.startswith("hearth.records.")
+            is_dict = item.canonical_path.startswith("hearth.client.records.")
             yield "It is a dict with these keys:" if is_dict else "Attributes:"
             yield "\n".join(attributes)
         methods = [member for member in members(item) if member.is_function]

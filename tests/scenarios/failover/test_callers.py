@@ -13,7 +13,7 @@ from lab.processes import PATIENCE, Node, raised, until
 from workers import POOL, PROGRAM
 
 import hearth
-from hearth.pyro import Family
+from hearth.common.pyro import Family
 
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("pyro", ["Pyro4", "Pyro5"])]
 LARGE = "x" * 20_000_000

@@ -1,0 +1,1 @@
+"""The failover proxy, ``hearth-ns proxy``, which forwards Pyro's messages to a node that serves."""

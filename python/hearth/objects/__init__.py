@@ -1,0 +1,1 @@
+"""Calls to living objects: :class:`hearth.Proxy` and :class:`hearth.Pool`."""

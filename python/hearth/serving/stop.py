@@ -1,0 +1,153 @@
+"""Turns SIGTERM and Ctrl-C into an orderly stop of :func:`hearth.serve`."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import socket
+import threading
+from typing import Any, Callable, Iterator
+
+from ..common import threads
+from ..common.failover import log
+
+#: Seconds that an interrupted call has to end, before SIGTERM ends the process.
+_EXIT_TIMEOUT = 3.0
+
+#: The handlers that this module has replaced, and the socket that gets the numbers of signals.
+_replaced: dict[int, Any] = {}
+_wakeup: list[socket.socket] = []
+#: The signal mask of each thread that is forking.
+_masks: dict[int, Any] = {}
+
+
+class Stop:
+    """The request to stop. Signals that the program handles or ignores stay its own, and so do all in another thread.
+
+    With the multiplex server, calls run in the main thread. A signal then waits for the running call, up to ``ttl``.
+    """
+
+    def __init__(self, ttl: float) -> None:
+        self.is_requested = False
+        #: Returns true while the thread of ``serve`` is in a call.
+        self.is_in_call: Callable[[], bool] = lambda: False
+        #: Removes the names while that call goes on.
+        self.withdraw: Callable[[], None] = lambda: None
+        self._ttl = ttl
+        self._is_overdue = False
+
+    def _handle(self, _number: int, _frame: object) -> None:
+        may_wait, self.is_requested = not (self.is_requested or self._is_overdue), True
+        if not (may_wait and self.is_in_call()):
+            raise KeyboardInterrupt
+
+    @contextlib.contextmanager
+    def handling_signals(self, runs_calls: bool) -> Iterator[None]:
+        """Ends the block at a signal, without an exception. ``runs_calls`` is true for the multiplex server."""
+        defaults: dict[int, object] = {signal.SIGTERM: signal.SIG_DFL}
+        if runs_calls:
+            defaults[signal.SIGINT] = signal.default_int_handler
+        with contextlib.suppress(KeyboardInterrupt), contextlib.ExitStack() as stack:
+            # Only the main thread may do this.
+            with contextlib.suppress(ValueError):
+                for number, default in defaults.items():
+                    if signal.getsignal(number) == default:
+                        _replaced[number] = signal.signal(number, self._handle)
+                        stack.callback(_restore, number)
+                if runs_calls:
+                    stack.enter_context(self._watching())
+            yield
+
+    @contextlib.contextmanager
+    def _watching(self) -> Iterator[None]:
+        """A handler cannot run during a C call, but Python still writes the signal's number to a socket."""
+        reader, writer = socket.socketpair()
+        with reader, writer:
+            writer.setblocking(False)
+            before = signal.set_wakeup_fd(writer.fileno())
+            if before != -1:
+                signal.set_wakeup_fd(before)
+                yield
+                return
+            _wakeup.append(writer)
+            watcher, pid = threads.start("serve", lambda: self._watch(reader)), os.getpid()
+            try:
+                yield
+            finally:
+                _restore_wakeup()
+                if os.getpid() == pid:
+                    with contextlib.suppress(OSError):
+                        writer.send(b"\0")
+                    watcher.join(_EXIT_TIMEOUT)
+
+    def _watch(self, reader: socket.socket) -> None:
+        def next_signal(timeout: float | None) -> int | None:
+            """Returns 0 once ``serve`` has ended, and ``None`` after the timeout."""
+            try:
+                reader.settimeout(timeout)
+                while (number := ord(reader.recv(1) or b"\0")) and signal.getsignal(number) != self._handle:
+                    pass
+            except OSError as error:
+                return None if isinstance(error, socket.timeout) else 0
+            return number
+
+        def is_stuck() -> bool:
+            return not self.is_requested or self.is_in_call()
+
+        number = next_signal(None)
+        if not number or not is_stuck():
+            return
+        threads.start("serve", self.withdraw)
+        second = next_signal(self._ttl)
+        if second == 0 or not is_stuck():
+            return
+        self._is_overdue = True
+        if second is None and os.name == "posix":
+            os.kill(os.getpid(), number)
+        elif second is None:
+            # Unlike `_thread.interrupt_main`, this also ends `time.sleep`. On Windows, `os.kill` ends the process.
+            signal.raise_signal(number)
+        while last := next_signal(_EXIT_TIMEOUT):
+            pass
+        if last is None and is_stuck() and signal.SIGTERM in (number, second):
+            log.warning("exiting after SIGTERM: a call has not returned in time, and cannot be interrupted")
+            os._exit(128 + signal.SIGTERM)
+
+
+def _restore(number: int) -> None:
+    """Puts a handler back, unless the program has installed its own since."""
+    before = _replaced.pop(number, None)
+    if before is not None and isinstance(getattr(signal.getsignal(number), "__self__", None), Stop):
+        signal.signal(number, before)
+
+
+def _restore_wakeup() -> None:
+    if _wakeup:
+        own = _wakeup.pop().fileno()
+        found = signal.set_wakeup_fd(-1)
+        if found != own:
+            signal.set_wakeup_fd(found)
+
+
+def _before_fork() -> None:
+    # A worker that a method forks must die of SIGTERM as usual, however soon that comes.
+    if _replaced:
+        _masks[threading.get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, list(_replaced))
+
+
+def _after_fork_in_parent() -> None:
+    mask = _masks.pop(threading.get_ident(), None)
+    if mask is not None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def _after_fork_in_child() -> None:
+    for number in list(_replaced):
+        _restore(number)
+    _restore_wakeup()
+    _after_fork_in_parent()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent, after_in_child=_after_fork_in_child)
