@@ -24,6 +24,7 @@ from .client.client import Client, connect, wait_for, watch
 from .embedded.cluster import Cluster
 from .leases.claim import Election, Publication, Term, elect, publish
 from .embedded.naming import BroadcastServer, NameServerDaemon, start_ns, start_ns_loop, startNS, startNSloop
+from .objects.pool import Pool
 from .objects.proxy import Proxy
 from .programs import program
 from .client.records import Change, ChangePage, Record, RecordPage
@@ -41,6 +42,7 @@ __all__ = [
     "Election",
     "HearthError",
     "NameServerDaemon",
+    "Pool",
     "Proxy",
     "Publication",
     "Record",

@@ -3,11 +3,10 @@
 The workers' names last for ten minutes, so a call that succeeds has not just waited for an expiry.
 """
 
-import contextlib
+import copy
 import gc
 import logging
 import os
-import re
 import signal
 import socket
 import subprocess
@@ -26,7 +25,7 @@ from test_start_ns import wait_until
 from workers import POOL, kill, workers_fixture  # noqa: F401
 
 import hearth
-from hearth.objects import attempt
+from hearth.objects.connector import connector
 
 pytestmark = both_pyros
 NAMED = "PYRONAME:worker"
@@ -35,8 +34,8 @@ NAMED = "PYRONAME:worker"
 @pytest.fixture
 def unhurried(patient, monkeypatch):
     """For tests that count attempts, or have a short timeout: a worker on a busy machine does not count as silent."""
-    monkeypatch.setattr("hearth.objects.finder._HEAD_START", PATIENCE)
-    monkeypatch.setattr("hearth.objects.finder._ANSWER_TIME_MIN", PATIENCE)
+    monkeypatch.setattr("hearth.objects.selection.HEAD_START", PATIENCE)
+    monkeypatch.setattr("hearth.objects.selection.ANSWER_TIME", PATIENCE)
 
 
 def moves(caplog):
@@ -54,32 +53,20 @@ def test_new_proxies_spread_over_the_living_workers(hearth_ns, workers):
 
 
 def test_a_frozen_worker_is_left_out_and_gets_one_connection(hearth_ns, workers, monkeypatch):
-    monkeypatch.setattr("hearth.objects.attempt._SILENCE_AGE_MAX", 10 * PATIENCE)
+    monkeypatch.setattr("hearth.objects.connector._SILENCE_AGE_MAX", 10 * PATIENCE)
     frozen, living = workers.pool(2)
     with hung(frozen):
         assert {workers.proxy(POOL).pid() for _ in range(60)} == {living.pid}
-        assert frozen.location in attempt.silent_locations()
+        assert frozen.location in connector.silent_locations()
         ask_to_stop(living)
         living.wait()
         for _ in range(2):
             with pytest.raises(errors(workers.pyro.name).TimeoutError, match=f"{frozen.location}: no answer"):
                 patiently_resolved(workers, lambda: workers.proxy(POOL, timeout=0).pid())
         waiting = Background(lambda: workers.proxy(POOL).handshakes())
-        wait_until(lambda: frozen.location not in attempt._abandoned.values())
+        wait_until(lambda: None not in connector._running.values())
     assert waiting.result() == ["hello"]
-    assert frozen.location not in attempt.silent_locations()
-
-
-def test_a_silent_machine_with_many_workers_costs_one_try(hearth_ns, workers, monkeypatch):
-    living, ns = workers.start(), hearth.connect()
-    with contextlib.ExitStack() as stack:
-        listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(30)]
-        for number, listener in enumerate(listeners):
-            ns.register(f"silent.{number}", f"PYRO:a@127.0.0.1:{listener.getsockname()[1]}", metadata={"worker"})
-        tried, begin = [], hearth.objects.finder.Finder._try
-        monkeypatch.setattr(hearth.objects.finder.Finder, "_try", lambda self, it: tried.append(it) or begin(self, it))
-        assert workers.proxy(POOL).pid() == living.pid
-    assert any(match.endswith(f"@{living.location}") for match in tried[:2])
+    assert frozen.location not in connector.silent_locations()
 
 
 def patiently_resolved(workers, call):
@@ -116,12 +103,11 @@ def test_a_restart_is_a_pause(hearth_ns, workers, unhurried, caplog, port):
     caplog.set_level(logging.INFO, "hearth")
     options = {"port": reserved_port()} if port == "the same" else {}
     first, proxy = workers.start(**options), workers.proxy(NAMED)
-    proxy._pyroBind()
+    proxy.pid()
     kill(first)
     second = Background(lambda: wait_until(lambda: waits(caplog)) or workers.start(**options))
     assert proxy.pid() == second.result().pid
     assert len(waits(caplog)) == 1 and first.location in waits(caplog)[0]
-    assert proxy._pyroUri.location == second.result().location
 
 
 @pytest.mark.slow
@@ -131,7 +117,7 @@ def test_a_takeover_is_a_pause(hearth_ns, workers, fault):
     standby = workers.launch(standby=True)
     if fault == "killed":
         proxy = workers.proxy(NAMED)
-        proxy._pyroBind()
+        proxy.pid()
         kill(holder)
         assert proxy.pid() == standby.pid
     else:
@@ -212,13 +198,6 @@ def test_after_the_timeout_it_raises_what_pyro_would(hearth_ns, workers, unhurri
         workers.proxy(NAMED, ns=hearth_ns, timeout=0).pid()
 
 
-def test_a_dead_name_gets_the_time_that_a_standby_needs_beyond_its_ttl(hearth_ns, workers, unhurried):
-    hearth.connect().register("worker", f"PYRO:gone@127.0.0.1:{reserved_port()}")
-    began_at = time.monotonic()
-    pytest.raises(workers.pyro.errors.PyroError, workers.proxy(NAMED, timeout=1)._pyroBind)
-    assert time.monotonic() - began_at >= 1.1
-
-
 def test_without_a_timeout_each_match_is_tried_once(hearth_ns, workers, unhurried):
     accepted = []
 
@@ -263,12 +242,15 @@ def test_a_daemon_of_the_other_pyro_is_explained(hearth_ns, workers):
         hearth.Proxy(other.URI(NAMED), timeout=PATIENCE).pid()
 
 
-def test_a_bound_proxy_says_that_it_has_moved(hearth_ns, workers, caplog):
+def test_a_bound_proxy_calls_its_object_alone_and_asks_no_name_server(hearth_ns, workers):
     first, proxy = workers.start(), workers.proxy(NAMED)
-    proxy._pyroBind()
-    proxy._pyroRelease()
-    assert workers.start().pid == proxy.pid()
-    assert re.search(f"was bound to .*@{first.location}, and now calls", caplog.text)
+    with proxy:
+        proxy._pyroBind()
+    workers.start()
+    with proxy:
+        assert proxy.pid() == first.pid
+    hearth_ns.kill()
+    assert proxy.pid() == copy.copy(proxy).pid() == first.pid
 
 
 def test_a_denied_lookup_is_raised_at_once(workers, tmp_path):
@@ -291,7 +273,7 @@ def test_a_full_thread_pool_is_a_pause(hearth_ns, workers, caplog):
 @pytest.fixture
 def tls(workers, tmp_path, monkeypatch):
     """A node that requires TLS, and the settings for workers and for this process."""
-    with single_node(*certificates(tmp_path)) as node:
+    with single_node("-p", "0", *certificates(tmp_path)) as node:
         files = {"SSL_SERVERCERT": "neptune.pem", "SSL_SERVERKEY": "neptune-key.pem", "SSL_CACERTS": "ca.pem"}
         for name, value in {"SSL": "true", **files, "NS_HOST": f"localhost:{node.port},"}.items():
             monkeypatch.setenv(f"PYRO_{name}", value)
@@ -304,11 +286,11 @@ def tls(workers, tmp_path, monkeypatch):
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["thread", "multiplex"])
 def test_giving_up_on_a_tls_daemon_with_its_own_loop_does_not_harm_it(workers, tls, kind, monkeypatch):
-    monkeypatch.setattr("hearth.objects.attempt._SILENCE_AGE_MAX", 10 * PATIENCE)
+    monkeypatch.setattr("hearth.objects.connector._SILENCE_AGE_MAX", 10 * PATIENCE)
     frozen, living = workers.start("frozen", own_loop=True, environment={"PYRO_SERVERTYPE": kind}), workers.start()
     with hung(frozen):
         assert {workers.proxy(POOL).pid() for _ in range(30)} == {living.pid}
-    wait_until(lambda: frozen.location not in attempt.silent_locations())
+    wait_until(lambda: frozen.location not in connector.silent_locations())
     assert workers.proxy("PYRONAME:frozen").handshakes() == ["hello"] * 2
 
 
@@ -318,7 +300,7 @@ def test_an_exit_does_not_drop_a_tls_handshake(workers, tls):
     with hung(busy):
         program = start_python(
             f"import logging, hearth, {workers.pyro.Proxy.__module__}\n"
-            f"logging.basicConfig(level=logging.INFO); hearth.objects.attempt._EXIT_DELAY_MAX = {PATIENCE}\n"
+            f"logging.basicConfig(level=logging.INFO); hearth.objects.connector._EXIT_DELAY_MAX = {PATIENCE}\n"
             f"print(*{{hearth.Proxy({POOL!r}, timeout=None).pid() for _ in range(30)}})"
         )
         assert any(f"waiting for {busy.location} to finish a TLS handshake" in line for line in program.stderr)
@@ -428,6 +410,7 @@ def test_a_mistake_is_named(pyro):
         (errors(pyro).PyroError, "invalid uri: 'lamp'; expected PYRONAME:", ["lamp"], {"ns": client}),
         (ValueError, "invalid ns 'beta': the uri .* too", [uri("PYRONAME:a@alpha")], {"ns": "beta"}),
         (ValueError, "invalid port in 'alpha:70000'", [uri("PYRONAME:a@alpha:70000")], {}),
+        (ValueError, "the host is missing, as in PYRONAME:a@localhost:9999", [uri("PYRONAME:a@:9999")], {}),
         (ValueError, "invalid endpoint 'a b'", [uri(NAMED)], {"ns": "a b"}),
         (TypeError, "invalid ns 7: ", [uri(NAMED)], {"ns": 7}),
         (ValueError, "invalid timeout -1: ", [uri(URI)], {"timeout": -1}),

@@ -90,7 +90,7 @@ def uses(workers, kind, uri, **settings):
         lambda: list(proxy.stream()),
         *(batch, oneway, context, dropped_stream, copied),
         lambda: tuple(proxy.describe(proxy)),
-        lambda: type(pickle.loads(pickle.dumps(proxy))) is pyro.Proxy,
+        lambda: isinstance(pickle.loads(pickle.dumps(proxy)), kind),
         lambda: (proxy._pyroBind(), proxy._pyroReconnect(1), proxy.count(), proxy._pyroConnection.family()),
         lambda: (proxy._pyroRelease(), proxy._pyroBind(), str(proxy._pyroUri), proxy._pyroConnection.timeout),
         lambda: (setattr(proxy, "_pyroTimeout", 600), proxy._pyroConnection.timeout, proxy.count()),
@@ -233,14 +233,10 @@ def test_threads(hearth_ns, workers, pyro):
         threads = [Background(lambda: [outcome(lambda: shared.count()) for _ in range(50)]) for _ in range(4)]
         seen = {result for thread in threads for result in thread.result()}
         own = [Background(lambda: kind(workers.pyro.URI(POOL)).count()) for _ in range(8)]
-        if pyro == "Pyro5":
-            seen.add(shared.count())
-            seen.add(Background(lambda: shared._pyroClaimOwnership() or shared.count()).result())
-            seen.add(outcome(lambda: shared.count()))
         return seen, [thread.result() for thread in own]
 
-    seen, _ = compare_programs(workers, program)
-    assert seen == ({workers.pyro.errors.PyroError, 1, 2} if pyro == "Pyro5" else set(range(1, 201)))
+    shared, refused = (set(range(1, 201)), [1] * 8), ({workers.pyro.errors.PyroError}, [1] * 8)
+    assert compare_programs(workers, program, ("threads", refused, shared) if pyro == "Pyro5" else None) == shared
 
 
 @both_pyros
@@ -260,7 +256,7 @@ def test_a_fork(hearth_ns, workers):
         meanwhile = [kind(workers.pyro.URI(NAMED)).count() for _ in range(5)]
         return meanwhile, os.WEXITSTATUS(os.waitpid(child, 0)[1]), kept.count()
 
-    assert compare_programs(workers, program) == ([1] * 5, 25, 3)
+    compare_programs(workers, program, ("a forked child", ([1] * 5, 25, 3), ([1] * 5, 15, 2)))
 
 
 @pytest.mark.slow
@@ -315,6 +311,4 @@ def test_a_bound_proxy(hearth_ns, workers):
         pids = {copy.copy(proxy).pid() for _ in range(20)} | {proxy.pid()}
         return len(pids), proxy.describe(proxy)[1].partition(":")[0]
 
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("hearth.objects.finder._HEAD_START", PATIENCE)
-        compare_programs(workers, program, ("`_pyroBind`", (1, "PYRO"), (1, "PYROMETA")))
+    assert compare_programs(workers, program) == (1, "PYRO")

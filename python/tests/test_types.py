@@ -29,12 +29,15 @@ def test_mistakes_are_rejected_and_the_readme_is_accepted(tmp_path):
         'hearth.publish("a", "u", metadata="tag")',
         'hearth.publish("a", "u", ns=42)',
         'hearth.publish("a", object())',
+        'hearth.Pool(7)',
     ]
     right = [
         "import hearth",
         "ns = hearth.connect(hearth.Cluster())",
         'record: hearth.Record = ns.register("a", "u", if_revision="0.0")',
         'token: int = hearth.elect("a", "u", ns=["alpha"], metadata={"x"}).start().token',
+        'with hearth.Pool("PYROMETA:a") as pool: squares: list[int] = list(map(pool.square, [pool.square(2)]))',
+        'pool._pyroTimeout = [worker.reload() for worker in pool][0]',
     ]
     readme = re.findall(r"```python\n(.*?)```", (PACKAGE.parent / "README.md").read_text("utf-8"), re.DOTALL)
     assert len(readme) == 3

@@ -2,7 +2,8 @@
 
 usage: worker.py Pyro4|Pyro5 NAME OPTIONS
 
-OPTIONS is a dict with arguments of `hearth.serve`, and with `key`, `rejects` and `own_loop` for the daemon.
+OPTIONS is a dict with arguments of `hearth.serve`, and with `key`, `rejects` and `own_loop` for the daemon. With
+`upgraded`, it also has the method `added`.
 """
 
 import ast
@@ -61,6 +62,23 @@ class Worker:
         oneway_callers.append(pyro.current_context.client)
         self.work(file)
 
+    def job(self, call, seconds=0, payload=None):
+        """Notes that a call begins."""
+        append("jobs", f"{call} {os.getpid()}")
+        time.sleep(seconds)
+        return call
+
+    @pyro.oneway
+    def note(self, call):
+        append("notes", call)
+
+    def fail_without_reply(self, file):
+        self.work(file)
+        raise importlib.import_module(f"{family}.errors").ConnectionClosedError("as asked")
+
+    def pid_of(self, proxy):
+        return proxy.pid()
+
     def count(self):
         self._count += 1
         return self._count
@@ -107,6 +125,8 @@ class Daemon(pyro.Daemon):
             append("oneway.disconnected", os.getpid())
 
 
+if options.pop("upgraded", False):
+    Worker.added = Worker.pid
 rejects = options.pop("rejects", False)
 daemon = Daemon(options.pop("host", "localhost"), options.pop("port", 0), options.pop("unixsocket", None))
 if key := options.pop("key", None):

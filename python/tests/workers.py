@@ -7,11 +7,14 @@ from pathlib import Path
 
 import pytest
 from faults import PATIENCE
+from test_start_ns import wait_until
 
 import hearth
 from hearth.common.pyro import Family
+from hearth.objects.connector import connector
 
 POOL = "PYROMETA:worker"
+both_servers = pytest.mark.parametrize("kind", ["thread", "multiplex"])
 PROGRAM = Path(__file__).with_name("worker.py")
 
 
@@ -39,6 +42,16 @@ class Workers:
         return kind(self.pyro.URI(uri), **{"timeout": PATIENCE, **options})
 
 
+def jobs():
+    """Returns the id of each job that a worker has begun, with that worker's process id."""
+    return [(line.split()[0], int(line.split()[1])) for line in Path("jobs").read_text().splitlines()]
+
+
+def await_calls(*files):
+    """Waits until the calls `work(file)` run."""
+    wait_until(lambda: all(os.path.exists(f"{file}.begun") for file in files))
+
+
 def ready(worker):
     """Waits until clients can find a worker, which then has a `location`."""
     lines = []
@@ -60,7 +73,7 @@ def workers_fixture(pyro, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     # Each test is a new program.
     monkeypatch.setattr("hearth.objects.resolver._shared", {})
-    monkeypatch.setattr("hearth.objects.attempt._silent_at", {})
+    monkeypatch.setattr(connector, "_silent_at", {})
     started = Workers(pyro)
     yield started
     for worker in started.started:

@@ -19,7 +19,7 @@ PAGE = "docs/reference/python.md"
 SCRIPT = "scripts/docs/python_reference.py"
 MARKER = f"<!-- {SCRIPT} generates the rest of this page from the docstrings. -->"
 SECTIONS = {
-    "Living names": "serve Proxy publish elect wait_for watch Publication Election Term Watch",
+    "Living names": "serve Proxy Pool publish elect wait_for watch Publication Election Term Watch",
     "Client": "connect Client Record RecordPage Change ChangePage",
     "Servers": (
         "start_ns start_ns_loop startNS startNSloop NameServerDaemon BroadcastServer Server Cluster program __version__"
@@ -28,7 +28,7 @@ SECTIONS = {
     "Errors": "HearthError ServerError ConfigurationError",
 }
 #: The classes whose constructors users call.
-CONSTRUCTED = ("Proxy", "Server", "Cluster")
+CONSTRUCTED = ("Proxy", "Pool", "Server", "Cluster")
 #: The functions whose docstrings refer to the parameters of `start_ns`.
 LIKE_START_NS = ("start_ns_loop", "startNS", "startNSloop")
 #: The classes that imitate Pyro's. Their methods are only listed.
@@ -69,6 +69,7 @@ def signature(name: str, function: Item) -> str:
     # A default that is a constant is shown by its value.
     constants = function.module
     listed = re.sub(r"(?<==)[A-Z_]+\b", lambda found: str(constants[found[0]].value), ast.unparse(definition.args))
+    listed = re.sub(r"_Default\((\d+)\)", r"\1", listed)
     # Other commas are part of a type.
     parameters = re.split(r", (?=\w+:|[*/])", listed)
     parameters = [text.replace("=", " = ", 1).replace("'", '"') for text in parameters]

@@ -9,7 +9,7 @@ import logging
 import math
 import threading
 import weakref
-from typing import Any, Callable, Iterator, Mapping, Sequence, TypeVar
+from typing import Any, Callable, Hashable, Iterator, Mapping, Sequence, TypeVar
 
 from ..common.channel import give_up
 from ..common.connection import THROTTLED, Connection
@@ -20,7 +20,7 @@ from ..common.rotation import DENIED, MAJORITY_CHECKS, NAME_SERVER, REGISTRY, Ro
 from ..common.threads import in_thread
 from .named_host import MemberSearch, named_host
 
-__all__ = ["FIXTURES", "NAME_SERVER", "PATIENCE", "REGISTRY", "Connection", "Nodes"]
+__all__ = ["FIXTURES", "NAME_SERVER", "PATIENCE", "REGISTRY", "Connection", "Nodes", "sharing_key"]
 
 #: The nodes of each running pytest fixture, by the one at which Pyro looks.
 FIXTURES: dict[Endpoint, list[Endpoint]] = {}
@@ -58,6 +58,8 @@ class Nodes:
         self.hmac_key: str | bytes | None = settings.get("_pyroHmacKey")
         self.rotation = Rotation(endpoints, ask) if endpoints else _Located(pyro, settings, ask, learn)
         self.settings = settings
+        #: False if it uses no members but the given ones.
+        self.learns = learn
         # The operations of a deque are atomic. A lock could be held at the moment of a fork.
         self._idle: dict[Endpoint, collections.deque[Connection]] = {}
 
@@ -217,6 +219,14 @@ class Nodes:
     def close(self) -> None:
         """Closes the idle connections, which Pyro does when their last reference is dropped."""
         self._idle.clear()
+
+
+def sharing_key(pyro: Family, endpoints: list[Endpoint], settings: Mapping[str, Any], learns: bool) -> Hashable:
+    """Returns a value that is equal for the clients of a process that reach the same nodes in the same way."""
+    config = pyro.config
+    configured = Endpoint(config.NS_HOST, config.NS_PORT)
+    place = endpoints or [configured, config.NS_BCPORT, *FIXTURES.get(configured, [])]
+    return (pyro.name, *place, bool(config.SSL), repr(settings), learns)
 
 
 class _Located(Rotation):

@@ -13,11 +13,17 @@ from typing import Callable
 from .endpoints import Endpoint
 from .interruptions import reraise_interruption
 
+#: What a worker of :func:`hearth.serve` sends before it closes a connection: it has answered each call that it has
+#: begun there, and begins no more that need an answer. This is less than a header, so Pyro raises its usual error.
+GOODBYE = b"\x04"
+
 _CHUNK_LEN_MAX = 1 << 18
 #: The most seconds for which the packets of a connection may vanish.
 _LOSS_MAX = 10
 #: The option that limits retransmissions, and its units per second: TCP_MAXRT and TCP_RXT_CONNDROPTIME lack a name.
 _RETRANSMISSION_LIMIT = {"linux": (18, 1000), "win32": (5, 1), "darwin": (0x80, 1)}.get(sys.platform)
+#: The idle time on macOS. Python has its name, TCP_KEEPALIVE, only from 3.10 on.
+_MACOS_KEEPALIVE = 0x10
 
 
 def readable(sockets: list[socket.socket], timeout: float | None) -> list[socket.socket]:
@@ -76,8 +82,9 @@ def keep_alive(sock: socket.socket, idle: int, lost: int) -> None:
 
 @functools.lru_cache(maxsize=None)
 def _keepalive_options(idle: int, lost: int) -> list[tuple[int, int]]:
-    named = {"TCP_KEEPIDLE": idle, "TCP_KEEPALIVE": idle, "TCP_KEEPINTVL": 1, "TCP_KEEPCNT": lost}
-    return [(getattr(socket, name), value) for name, value in named.items() if hasattr(socket, name)]
+    named = {"TCP_KEEPIDLE": idle, "TCP_KEEPINTVL": 1, "TCP_KEEPCNT": lost}
+    options = [(getattr(socket, name), value) for name, value in named.items() if hasattr(socket, name)]
+    return [*options, (_MACOS_KEEPALIVE, idle)] if sys.platform == "darwin" else options
 
 
 def limit_retransmissions(sock: socket.socket, seconds: int) -> None:

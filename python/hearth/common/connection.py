@@ -16,6 +16,8 @@ from .rotation import NAME_SERVER
 
 #: The starts of the errors of a node that is too busy for a call.
 THROTTLED = ("too many calls from ", "too many large ", "too many watches and waits ")
+#: The method whose arguments are the calls of a batch, and the flag of its message in both Pyros.
+BATCH, _BATCH_FLAG = "<batch>", 1 << 3
 #: Parts of the errors about a handshake that one side has refused.
 _REFUSALS = (" rejected: ", "hmac", "CERTIFICATE", "WRONG_VERSION_NUMBER", "cert file not found")
 
@@ -83,7 +85,13 @@ class Connection:
         self.channel.on_silence = on_silence
         try:
             self.channel.socket.settimeout(patience)
-            return self._proxy._pyroInvoke(method, tuple(args), dict(kwargs), objectId=target)
+            if method != BATCH:
+                return self._proxy._pyroInvoke(method, tuple(args), dict(kwargs), objectId=target)
+            results = self._proxy._pyroInvoke(method, list(args), None, _BATCH_FLAG, target)
+            # An exception ends a batch.
+            if hasattr(results[-1], "raiseIt"):
+                results[-1].raiseIt()
+            return results
         except self._errors.NamingError as error:
             if str(error).startswith(TRY_ELSEWHERE + THROTTLED):
                 raise Declined(str(error)) from error

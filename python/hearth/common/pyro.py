@@ -57,6 +57,8 @@ class Family:
         client = importlib.import_module(_CLIENT_MODULES[name])
         #: The class ``Proxy``.
         self.Proxy: Any = client.Proxy
+        #: The class of the iterators that calls return.
+        self.Stream: type = client._StreamResultIterator
         #: ``current_context``, which has the annotations of each thread's calls.
         self.context: Any = getattr(client, "current_context", None) or package.core.current_context
         #: The module ``socketutil``.

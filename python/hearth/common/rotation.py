@@ -76,13 +76,14 @@ class Rotation:
         #: The membership, once each of its voters has reported its address.
         self._complete: object = None
         self._learning_due = -math.inf
-        self._current: Endpoint | None = None
+        #: The node that has served last.
+        self.current: Endpoint | None = None
         self._failed_at: dict[Endpoint, float] = {}
         self._addresses: dict[str, list[str]] = {}
         self._lookups: dict[str, threading.Thread | None] = {}
 
     def __iter__(self) -> Iterator[Endpoint]:
-        current, tried = self._current, set()
+        current, tried = self.current, set()
         if current is not None:
             tried.add((current.address or current.host, current.port))
             yield current
@@ -135,12 +136,12 @@ class Rotation:
     def failed(self, endpoint: Endpoint) -> None:
         """Lets later calls begin with another node."""
         self._failed_at[endpoint] = time.monotonic()
-        if self._current == endpoint:
-            self._current = None
+        if self.current == endpoint:
+            self.current = None
 
     def served(self, endpoint: Endpoint) -> None:
         """Lets later calls begin with this node, and learns the members from it now and then."""
-        self._current = endpoint
+        self.current = endpoint
         self._failed_at.pop(endpoint, None)
         self.learn_from(endpoint)
 

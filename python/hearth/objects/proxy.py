@@ -2,24 +2,35 @@
 
 from __future__ import annotations
 
+import abc
 import contextlib
 import copyreg
-import dataclasses
 import functools
 import math
+import sys
 import threading
 import time
-from typing import TYPE_CHECKING, Any, ContextManager, cast
+from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast
 
-from ..client.client import Client, NameServer, seconds
+from ..client.client import NameServer, seconds
 from ..client.records import URI
-from ..common.failover import log
-from ..common.pyro import Family, family, family_name_of, family_name_of_class
-from .finder import Finder
-from .resolver import Resolver, endpoints_in
-from .transport import Transport
+from ..common.pyro import Family, family_name_of
+from . import selection
+from .link import DEFAULT_TIMEOUT, Link, keep_from_children, may_resend
+from .probes import is_private, is_probe
+from .pyro_class import (
+    add_inherited_methods,
+    class_for,
+    is_called_by_pyro4,
+    is_pickled_by_pyro,
+    is_proxy_of_pyro,
+    pyro_name,
+    pyro_of,
+)
+from .resolver import Resolver, parsed_uri
+from .selection import Limits
 
-# The real base is Pyro4's or Pyro5's proxy, which each instance gets from `_class_for`. The package works without both.
+# The real base is Pyro4's or Pyro5's proxy, which each instance gets from `class_for`. The package works without both.
 if TYPE_CHECKING:
     _PyroProxy = Any
 else:
@@ -29,35 +40,36 @@ else:
 _STREAM_CALLS = {("Pyro.Daemon", "get_next_stream_item"), ("Pyro.Daemon", "close_stream")}
 #: Seconds between two tries of ``_pyroReconnect``, as in Pyro.
 _RECONNECT_PAUSE = 2
+#: The settings that Pyro leaves out of a pickle.
+_UNPICKLED = ("_pyroTimeout", "_pyroMaxRetries", "_pyroRawWireResponse")
+_NO_LOCK = contextlib.nullcontext()
+
+Method = TypeVar("Method", bound=Callable[..., Any])
 
 
-@dataclasses.dataclass
-class _State:
-    """What a proxy has beyond Pyro's. It is one attribute, because Pyro takes unknown attributes for remote ones."""
+def _also_for_pyros_proxy(method: Method) -> Method:
+    """A program may pass Pyro's own proxy to a method of this class, as in ``Proxy._pyroRelease(returned)``."""
 
-    resolver: Resolver
-    timeout: float
-    #: Held from the look at the connection to the end of the call.
-    lock: ContextManager[Any]
-    #: The URI of the object of the latest connection, and that connection.
-    target: str | None = None
-    transport: Transport | None = None
-    #: After ``_pyroBind``: the URI that it has put into ``_pyroUri``, and the one that was there.
-    bound: Any = None
-    given: Any = None
+    @functools.wraps(method)
+    def choose(proxy: Any, *args: Any, **kwargs: Any) -> Any:
+        own = method if "_hearth" in vars(proxy) else getattr(pyro_of(proxy).Proxy, method.__name__)
+        return own(proxy, *args, **kwargs)
+
+    return cast(Method, choose)
 
 
-class Proxy(_PyroProxy):  # type: ignore[misc]
+class Proxy(_PyroProxy, metaclass=abc.ABCMeta):  # type: ignore[misc]
     """Pyro's proxy, whose calls go to a living object. Use it in place of ``Pyro5.api.Proxy`` or ``Pyro4.Proxy``.
 
-    A call that has not been sent goes to a living object of that name or those tags, and no call is sent twice.
+    A call that has not begun goes to a living object of that name or those tags, and no call runs twice.
 
+    - It keeps one connection, so its calls reach one instance, in order. Any thread may call it, and threads take
+      turns. A forked child gets a connection of its own. To spread calls over workers, use :class:`hearth.Pool`.
     - Each new connection looks the URI up, at any node of the name server that works. If a match does not answer, the
       proxy tries the others. If none does, it waits, so that a restart or a standby's takeover is only a pause.
-    - If the daemon has closed a kept connection, the proxy connects again before it sends, and logs a warning. The
-      call may then reach another object, or a new instance of the class.
-    - A call that was sent and loses its connection raises Pyro's error, because it may have run. The next call goes to
-      a living object.
+    - If the daemon has closed a kept connection, or stops without beginning a call, the proxy connects again and logs
+      a warning. The call may then reach another object, or a new instance of the class.
+    - A call that may have begun and loses its connection raises Pyro's error. The next call goes to a living object.
 
     After ``timeout``, a call raises ``NamingError`` if nothing is registered or no name server answers, and otherwise
     ``CommunicationError``. If the name server denies the lookup, or all matches refuse the key, the certificate or the
@@ -69,170 +81,257 @@ class Proxy(_PyroProxy):  # type: ignore[misc]
     Args:
         uri: A ``PYRONAME``, ``PYROMETA`` or ``PYRO`` URI. The location in the first two names the name server.
         ns: As for :func:`hearth.wait_for`, if the URI has no such location. Its HMAC key also becomes the proxy's.
-        timeout: Seconds that a call waits for an object that answers. With 0 it tries each match once, and with
-            ``None`` there is no limit. The call itself is only limited by Pyro's ``_pyroTimeout``.
+        timeout: Seconds from the start of a call, for which it waits for an object that answers. With 0 it tries each
+            match once, and with ``None`` there is no limit. If you give none, Pyro's settings hold: a ``_pyroTimeout``
+            shortens the wait and is the time for which a daemon may be silent, and ``NS_LOOKUP_DELAY`` lengthens it.
+            The call itself is only limited by ``_pyroTimeout``.
     """
 
-    _hearth: _State
-    _hearth_pyro: Family
+    _hearth: Link
+    _hearth_class: type
     _pyroUri: Any
 
     def __new__(cls, *args: Any, **kwargs: Any) -> Any:
         # Pyro4 makes a copy from the class of the original.
-        if "_hearth_pyro" in vars(cls):
+        if "_hearth_class" in vars(cls):
             return object.__new__(cls)
-        name = _pyro_name(cls, args[0] if args else kwargs.get("uri"), kwargs.get("ns"))
-        return object.__new__(_class_for(cast(type, cls), name))
+        name = pyro_name(cls, args[0] if args else kwargs.get("uri"), kwargs.get("ns"))
+        return object.__new__(class_for(cast(type, cls), cast(type, Proxy), name))
 
-    def __init__(self, uri: URI, *, ns: NameServer = None, timeout: float | None = 10) -> None:
-        pyro = self._hearth_pyro
-        parsed = _parsed(pyro, uri, ns)
-        limit = math.inf if timeout is None else seconds("timeout", timeout, 0)
+    @classmethod
+    def __subclasshook__(cls, other: type) -> Any:
+        # A method that returns a proxy returns Pyro's own.
+        return True if cls is Proxy and is_proxy_of_pyro(other) else NotImplemented
+
+    def __init__(self, uri: URI, *, ns: NameServer = None, timeout: float | None = DEFAULT_TIMEOUT) -> None:
+        pyro, limits = pyro_of(self), None
+        parsed = parsed_uri(pyro, uri, ns)
+        if timeout is not DEFAULT_TIMEOUT:
+            limits = Limits(math.inf if timeout is None else seconds("timeout", timeout, 0), selection.ANSWER_TIME)
         resolver = Resolver(pyro, ns)
-        object.__setattr__(self, "_hearth", _State(resolver=resolver, timeout=limit, lock=_lock_for(pyro)))
+        self.__dict__["_hearth"] = Link(pyro, resolver, limits)
         super().__init__(parsed)
+        _drop_lock(self)
         if resolver.hmac_key and pyro.name == "Pyro4":
             self._pyroHmacKey = resolver.hmac_key
 
-    def _hearth_uri(self) -> Any:
-        """Returns the URI that the program has given, in the constructor or later in ``_pyroUri``."""
-        state = self._hearth
-        return state.given if state.bound is not None and state.bound == self._pyroUri else self._pyroUri
+    def _Proxy__check_owner(self) -> None:
+        """The turns take the place of Pyro5's owner."""
 
-    def _hearth_connect(self, is_for_stream: bool = False) -> bool:
-        """Makes sure of a connection that the daemon has not closed. Returns true if it is a new one."""
-        connection = self._pyroConnection
-        if connection is not None and (is_for_stream or not connection.has_ended()):
-            return False
-        # Pyro5 checks here that this thread owns the proxy.
-        self._pyroRelease()
-        if connection is not None:
-            connection.is_lost = True
+    def __getattr__(self, name: str) -> Any:
+        state = self.__dict__
+        if name not in state.get("_pyroMethods", ()) and "_hearth" in state:
+            _learn(self, name)
+        found = super().__getattr__(name) if "_hearth" in state else pyro_of(self).Proxy.__getattr__(self, name)
+        if state.get("_pyroMaxRetries") and "_hearth" in state and type(found).__name__ == "_RemoteMethod":
+            found.__class__ = _with_one_timeout(found.__class__)
+            found._hearth_starts = self._hearth.starts
+        return found
 
-        state, pyro, uri = self._hearth, self._hearth_pyro, self._hearth_uri()
-        is_bound = uri is not self._pyroUri
-        hmac_key = self._pyroHmacKey if pyro.name == "Pyro4" else None
-        wanted, timeout = uri, state.timeout
-        # Pyro closes a dropped stream through a copy of its proxy, which must not make the garbage collector wait.
-        if is_for_stream and state.target is not None:
-            wanted, timeout = pyro.URI(state.target), 0
-        look_up = functools.partial(state.resolver.matches, wanted, hmac_key)
-        target = Finder(pyro, self, wanted, look_up, timeout, preferred=state.target if is_bound else None).connect()
-
-        if state.transport is not None and state.transport.is_lost:
-            log.warning("the proxy for %s lost its connection to %s, and now calls %s", uri, state.target, target)
-        elif is_bound and target != state.target:
-            log.warning("the proxy for %s was bound to %s, and now calls %s", uri, state.target, target)
-        state.target, state.transport = target, self._pyroConnection
-        if is_bound:
-            self._pyroUri = state.bound = pyro.URI(target)
-        return True
+    def __setattr__(self, name: str, value: Any) -> None:
+        if "_hearth" not in self.__dict__:
+            pyro_of(self).Proxy.__setattr__(self, name, value)
+        # Each call sets this.
+        elif name == "_pyroSeq":
+            self.__dict__[name] = value
+        else:
+            if not name.startswith("_"):
+                _learn(self, name)
+            super().__setattr__(name, value)
 
     def _pyroInvoke(self, methodname: str, vargs: Any, kwargs: Any, flags: int = 0, objectId: str | None = None) -> Any:
-        with self._hearth.lock:
-            self._hearth_connect(objectId is not None and (objectId, methodname) in _STREAM_CALLS)
-            return super()._pyroInvoke(methodname, vargs, kwargs, flags, objectId)
+        link = self.__dict__.get("_hearth")
+        if link is None:
+            return pyro_of(self).Proxy._pyroInvoke(self, methodname, vargs, kwargs, flags, objectId)
+        work = _continue_stream if objectId is not None and (objectId, methodname) in _STREAM_CALLS else _call
+        return link.in_turn(self, work, methodname, vargs, kwargs, flags, objectId)
 
+    @_also_for_pyros_proxy
     def _pyroGetMetadata(self, objectId: str | None = None, known_metadata: Any = None) -> None:
         if known_metadata:
             super()._pyroGetMetadata(objectId, known_metadata)
-            return
-        with self._hearth.lock:
-            # The handshake of a new connection brings the metadata, unless Pyro4's `METADATA` is off.
-            if not (self._hearth_connect() and (self._pyroMethods or self._pyroAttrs)):
-                super()._pyroGetMetadata(objectId or self._pyroConnection.objectId)
+        # The handshake of a new connection brings the metadata, unless Pyro4's `METADATA` is off.
+        elif not (self._hearth.in_turn(self, self._hearth.connect) and (self._pyroMethods or self._pyroAttrs)):
+            self._hearth.in_turn(self, _fetch_metadata, objectId)
 
+    @_also_for_pyros_proxy
     def _pyroBind(self) -> bool:
-        state = self._hearth
-        with state.lock:
-            if not self._hearth_connect():
-                return False
-            state.given = self._hearth_uri()
-            self._pyroUri = state.bound = self._hearth_pyro.URI(state.target)
-            return True
+        # Pyro4 binds a copy for each asynchronous call, only to connect it.
+        return self._hearth.in_turn(self, self._hearth.connect if is_called_by_pyro4() else _bind)
 
+    @_also_for_pyros_proxy
     def _pyroReconnect(self, tries: int = 100_000_000) -> None:
-        errors = self._hearth_pyro.errors
+        link, errors, failure = self._hearth, self._hearth.pyro.errors, None
         self._pyroRelease()
+        # Each try but the last fills Pyro's pause with its search. Other threads get their turns in between.
         while tries:
             tries -= 1
+            limits = link.once(self)._replace(timeout=_RECONNECT_PAUSE if tries else 0)
+            end = time.monotonic() + limits.timeout
             try:
-                with self._hearth.lock:
-                    self._hearth_connect()
+                link.in_turn(self, link.connect, limits, None, failure is not None)
                 return
-            except errors.CommunicationError as error:
-                if not tries:
-                    raise errors.ConnectionClosedError("failed to reconnect") from error
-            time.sleep(_RECONNECT_PAUSE)
-        raise errors.ConnectionClosedError("failed to reconnect")
+            except (errors.CommunicationError, errors.NamingError) as error:
+                # Only a lookup that the name server has refused ends early.
+                if isinstance(error, errors.NamingError) and time.monotonic() < end:
+                    raise
+                failure = error
+            time.sleep(max(end - time.monotonic(), 0))
+        raise errors.ConnectionClosedError("failed to reconnect") from failure
 
+    @_also_for_pyros_proxy
     def _pyroRelease(self) -> None:
-        with self._hearth.lock:
-            super()._pyroRelease()
+        self._hearth.in_turn(self, _release)
 
+    @_also_for_pyros_proxy
     def __copy__(self) -> Any:
-        pyro, copy = self._hearth_pyro, super().__copy__()
-        object.__setattr__(copy, "_hearth", dataclasses.replace(self._hearth, lock=_lock_for(pyro), transport=None))
-        copy._pyroUri = pyro.URI(self._pyroUri)
+        link, copy = self._hearth, super().__copy__()
+        vars(copy)["_hearth"] = Link(link.pyro, link.resolver, link.given_limits)
+        # Pyro5 goes through the text, which loses the port beside an empty host, and would name the name server.
+        copy._pyroUri, copy._hearth.target = link.pyro.URI(self._pyroUri), link.target
         return copy
 
     def __deepcopy__(self, memo: object) -> Any:
         return self.__copy__()
 
+    @_also_for_pyros_proxy
     def __getstate__(self) -> tuple[Any, ...]:
-        return self._hearth_with_given_uri(super().__getstate__())
+        return _with_name_server(self, super().__getstate__())
 
+    @_also_for_pyros_proxy
     def __getstate_for_dict__(self) -> tuple[Any, ...]:
-        return self._hearth_with_given_uri(super().__getstate_for_dict__())
+        return _with_name_server(self, super().__getstate_for_dict__())
 
-    def _hearth_with_given_uri(self, state: tuple[Any, ...]) -> tuple[Any, ...]:
-        uri = self._hearth_uri()
-        return (str(uri) if isinstance(state[0], str) else uri, *state[1:])
+    def __setstate__(self, state: Any) -> None:
+        if Proxy not in type(self).__mro__:
+            pyro_of(self).Proxy.__setstate__(self, state)
+            return
+        if "_hearth" not in vars(self):
+            self.__dict__["_hearth"] = Link(pyro_of(self), Resolver(pyro_of(self), None), None)
+        super().__setstate__(state)
+        _drop_lock(self)
+        for name, value in self.__dict__.pop("_hearth_unpickled", {}).items():
+            setattr(self, name, value)
 
-    def __reduce_ex__(self, protocol: object) -> tuple[Any, ...]:
-        # The pickle is that of Pyro's own proxy, because its reader may lack this package.
-        return vars(copyreg)["_reconstructor"], (self._hearth_pyro.Proxy, object, None), self.__getstate__()
+    def __reduce_ex__(self, protocol: object) -> Any:
+        link = self._hearth
+        # The receiver of a call may lack this package.
+        if is_pickled_by_pyro():
+            return vars(copyreg)["_reconstructor"], (link.pyro.Proxy, object, None), Proxy.__getstate__(self)
+        if type(self).__reduce__ is not object.__reduce__:
+            return self.__reduce__()
+        settings = {name: getattr(self, name) for name in (*_UNPICKLED, "_pyroUri")}
+        arguments = self._hearth_class, link.pyro.name, link.resolver, link.given_limits, settings
+        return _unpickled, arguments, self.__getstate__()
 
+    @_also_for_pyros_proxy
     def __repr__(self) -> str:
         connected = "not connected" if self._pyroConnection is None else f"connected to {self._hearth.target}"
-        return f"<hearth.Proxy at {id(self):#x}; {connected}; for {self._hearth_uri()}>"
+        return f"<hearth.Proxy at {id(self):#x}; {connected}; for {self._pyroUri}>"
 
 
-def _pyro_name(cls: type, uri: object, ns: object) -> str:
-    """Returns the Pyro for a new proxy. A subclass may choose it with a second base."""
-    if name := family_name_of_class(cls) or family_name_of(ns):
-        return name
-    if isinstance(ns, Client):
-        return ns._nodes.pyro.name
-    pyro = family_name_of(uri) or getattr(family("Pyro5"), "name", None)
-    if pyro is None:
-        raise ImportError("a proxy needs Pyro5 or Pyro4: pip install Pyro5")
-    return pyro
+add_inherited_methods(Proxy)
 
 
-@functools.lru_cache(maxsize=256)
-def _class_for(cls: type, pyro_name: str) -> type:
-    pyro = Family(pyro_name)
-    bases = (cls,) if issubclass(cls, pyro.Proxy) else (cls, pyro.Proxy)
-    # Pyro's serializers send the name and the module of the class, and its readers know only their own.
-    return type("Proxy", bases, {"__module__": pyro.Proxy.__module__, "__doc__": cls.__doc__, "_hearth_pyro": pyro})
+def _drop_lock(proxy: Any) -> None:
+    """The turns take the place of Pyro4's lock too, which another thread may hold at a fork."""
+    if family_name_of(proxy) == "Pyro4":
+        vars(proxy)["_Proxy__pyroConnLock"] = _NO_LOCK
 
 
-def _lock_for(pyro: Family) -> ContextManager[Any]:
-    """Threads may share a proxy of Pyro4. Pyro5 refuses another thread at once, so that must not wait for a lock."""
-    return threading.RLock() if pyro.name == "Pyro4" else contextlib.nullcontext()
+def _unpickled(cls: type, name: str, resolver: Resolver, limits: Limits | None, settings: dict[str, Any]) -> Any:
+    proxy: Any = object.__new__(class_for(cls, cast(type, Proxy), name))
+    vars(proxy).update(_hearth=Link(Family(name), resolver, limits), _hearth_unpickled=settings)
+    return proxy
 
 
-def _parsed(pyro: Family, uri: object, ns: NameServer) -> Any:
-    if not (isinstance(uri, str) or (family_name_of(uri) and hasattr(type(uri), "location"))):
-        raise TypeError(f"invalid uri {uri!r}: expected a string or a URI of Pyro")
+def _with_name_server(proxy: Any, state: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Returns the state for Pyro's own proxy, which has no ``ns``, with a URI that means the same objects."""
+    uri = proxy._hearth.resolver.located(proxy._pyroUri)
+    return (str(uri) if isinstance(state[0], str) else uri, *state[1:])
+
+
+def _learn(proxy: Any, name: str) -> None:
+    """Gets the metadata of a living object, if what is known could wrongly deny the attribute ``name``."""
+    link, state = proxy._hearth, vars(proxy)
+    if name in state.get("_pyroAttrs", ()) or not getattr(link.pyro.config, "METADATA", True):
+        return
+    if is_private(name) or "_pyroMethods" not in state:
+        raise AttributeError(f"remote object '{state.get('_pyroUri')}' has no exposed attribute or method '{name}'")
+    is_known = bool(proxy._pyroMethods or proxy._pyroAttrs)
+    # Another thread's call has looked at the connection.
+    if is_known and link.turns.line and proxy._pyroConnection is not None:
+        return
+    if not is_probe(name, sys._getframe(2)):
+        link.in_turn(proxy, link.connect)
+        return
     try:
-        parsed = uri if isinstance(uri, pyro.URI) else pyro.URI(str(uri))
-    except pyro.errors.PyroError as error:
-        forms = "expected PYRONAME:NAME, PYROMETA:TAG,TAG or PYRO:OBJECT_ID@HOST:PORT"
-        raise pyro.errors.PyroError(f"{error}: {str(uri)!r}; {forms}") from None
-    if parsed.protocol != "PYRO" and parsed.location:
-        if ns is not None:
-            raise ValueError(f"invalid ns {ns!r}: the uri {str(uri)!r} names a name server too; give only one of them")
-        endpoints_in(parsed.location, pyro.config.NS_PORT)
-    return parsed
+        link.in_turn(proxy, link.connect, link.once(proxy), patience=selection.ANSWER_TIME)
+    except link.pyro.errors.PyroError:
+        if not (proxy._pyroMethods or proxy._pyroAttrs):
+            raise
+
+
+@functools.lru_cache(maxsize=None)
+def _with_one_timeout(remote_method: Any) -> type:
+    """Returns a subclass of Pyro's class of methods. The tries of its ``MAX_RETRIES`` share the proxy's timeout."""
+
+    def call(method: Any, /, *args: Any, **kwargs: Any) -> Any:
+        me = threading.get_ident()
+        try:
+            method._hearth_starts[me] = time.monotonic()
+            return remote_method.__call__(method, *args, **kwargs)
+        finally:
+            method._hearth_starts.pop(me, None)
+
+    return type("_RemoteMethod", (remote_method,), {"__call__": call})
+
+
+# `Link.in_turn` calls the following functions.
+
+
+def _call(proxy: Any, began_at: float, *call: Any) -> Any:
+    link, resend_count = proxy._hearth, 0
+    context = link.pyro.context
+    annotations = context.annotations
+    while True:
+        transport = proxy._pyroConnection
+        if transport is None or transport.has_ended():
+            link.connect(proxy, began_at)
+            transport = proxy._pyroConnection
+        try:
+            result = super(Proxy, proxy)._pyroInvoke(*call)
+        except link.pyro.errors.ConnectionClosedError:
+            if not may_resend(transport, resend_count, began_at + link.limits(proxy).timeout):
+                raise
+            # Pyro4 forgets them when it sends.
+            context.annotations, resend_count = annotations, resend_count + 1
+        else:
+            if type(result) is link.pyro.Stream:
+                keep_from_children(result)
+            return result
+
+
+def _continue_stream(proxy: Any, began_at: float, *call: Any) -> Any:
+    link = proxy._hearth
+    # Pyro closes a dropped stream through a copy of its proxy, which must not make the garbage collector wait.
+    if proxy._pyroConnection is None:
+        link.connect(proxy, began_at, link.once(proxy), link.target and link.pyro.URI(link.target))
+    return super(Proxy, proxy)._pyroInvoke(*call)
+
+
+def _release(proxy: Any, began_at: float) -> None:
+    super(Proxy, proxy)._pyroRelease()
+
+
+def _fetch_metadata(proxy: Any, began_at: float, object_id: str | None) -> None:
+    proxy._hearth.connect(proxy, began_at)
+    super(Proxy, proxy)._pyroGetMetadata(object_id or proxy._pyroConnection.objectId)
+
+
+def _bind(proxy: Any, began_at: float) -> bool:
+    link: Link = proxy._hearth
+    if not link.connect(proxy, began_at):
+        return False
+    proxy._pyroUri = link.pyro.URI(link.target)
+    return True

@@ -9,16 +9,18 @@ import time
 from typing import Any, Hashable, Mapping, NamedTuple
 
 from ..client.client import Client, NameServer, nodes_of
-from ..client.nodes import FIXTURES, NAME_SERVER, Nodes
+from ..client.nodes import NAME_SERVER, Nodes, sharing_key
 from ..common.connection import THROTTLED
 from ..common.endpoints import Endpoint, parse_endpoints
 from ..common.failover import TRY_ELSEWHERE, Denied, NodeFailure, Search
-from ..common.pyro import Family
+from ..common.pyro import Family, family_name_of
 
 #: The shared clients that a process keeps at most. The oldest gives way.
 _SHARED_COUNT_MAX = 32
 #: Seconds within which a connection of a shared client closes if its packets vanish.
 _LOSS_TIMEOUT = 10.0
+#: Pyro"s ``NS_HOST`` and ``NS_PORT`` if the user names no name server.
+_UNNAMED = ("localhost", 9090)
 
 _shared: dict[Hashable, Nodes] = {}
 
@@ -48,13 +50,28 @@ class Resolver:
         self._client = given if isinstance(ns, Client) else None
         self._endpoints = given.rotation.given if given else []
         self._settings = given.settings if given else {}
+        self._learns = given.learns if given else True
         #: The key with which the given name server signs.
         self.hmac_key = given.hmac_key if given else None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        endpoints = self._client.rotation.given if self._client else self._endpoints
+        setting = self._pyro.config.NS_HOST, self._pyro.config.NS_PORT
+        return _unpickled, (self._pyro.name, endpoints, self._settings, self._learns, setting)
+
+    def located(self, uri: Any) -> Any:
+        """Returns ``uri`` with a location, if only ``ns`` says which registry it means. That is a node that serves."""
+        if uri.protocol == "PYRO" or uri.location or not (self._client or self._endpoints):
+            return uri
+        rotation = (self._client or self._shared_nodes(uri, None)).rotation
+        node = rotation.current or next(iter(rotation.given), None)
+        return uri if node is None else self._pyro.URI(f"{uri}@{node}")
 
     def matches(self, uri: Any, hmac_key: str | bytes | None, terms: Terms) -> list[str]:
         """Returns the URIs of the objects that ``uri`` means. Raises :exc:`Unresolved` or ``NamingError``."""
         if uri.protocol == "PYRO":
             return [_text_of(uri)]
+        _refuse_port_alone(uri)
         nodes = self._client or self._shared_nodes(uri, hmac_key)
         context = nodes.pyro.context
         # They are meant for the object, and Pyro4 forgets them after each call.
@@ -80,15 +97,50 @@ class Resolver:
         # Pyro4 signs its lookup with the key of the proxy.
         if hmac_key and not self.hmac_key:
             settings = {**settings, "_pyroHmacKey": hmac_key}
-        configured = Endpoint(config.NS_HOST, config.NS_PORT)
-        place = endpoints or [configured, config.NS_BCPORT, *FIXTURES.get(configured, [])]
-        key = (self._pyro.name, *place, bool(config.SSL), repr(settings))
+        key = sharing_key(self._pyro, endpoints, settings, self._learns)
         nodes = _shared.get(key)
         if nodes is None:
-            nodes = _shared.setdefault(key, Nodes(self._pyro, endpoints or None, settings, _LOSS_TIMEOUT, True))
+            nodes = _shared.setdefault(key, Nodes(self._pyro, endpoints or None, settings, _LOSS_TIMEOUT, self._learns))
             for oldest in list(_shared.copy())[:-_SHARED_COUNT_MAX]:
                 _shared.pop(oldest, None)
         return nodes
+
+
+def _unpickled(
+    name: str, endpoints: list[Endpoint], settings: dict[str, Any], learns: bool, setting: tuple[str, int]
+) -> Resolver:
+    pyro = Family(name)
+    # A program may have named its server in Pyro's configuration, which a new process does not inherit.
+    if not endpoints and setting not in (_UNNAMED, (pyro.config.NS_HOST, pyro.config.NS_PORT)):
+        endpoints = parse_endpoints(*setting)
+    resolver = Resolver(pyro, None)
+    resolver._endpoints, resolver._settings, resolver._learns = endpoints, settings, learns
+    resolver.hmac_key = settings.get("_pyroHmacKey")
+    return resolver
+
+
+def parsed_uri(pyro: Family, uri: object, ns: NameServer) -> Any:
+    """Returns the URI that a program has given, or raises the error for it."""
+    if not (isinstance(uri, str) or (family_name_of(uri) and hasattr(type(uri), "location"))):
+        raise TypeError(f"invalid uri {uri!r}: expected a string or a URI of Pyro")
+    try:
+        parsed = pyro.URI(uri) if isinstance(uri, str) else uri
+    except pyro.errors.PyroError as error:
+        forms = "expected PYRONAME:NAME, PYROMETA:TAG,TAG or PYRO:OBJECT_ID@HOST:PORT"
+        raise pyro.errors.PyroError(f"{error}: {str(uri)!r}; {forms}") from None
+    _refuse_port_alone(parsed)
+    parsed = parsed if isinstance(parsed, pyro.URI) else pyro.URI(_text_of(parsed))
+    if parsed.protocol != "PYRO" and parsed.location:
+        if ns is not None:
+            raise ValueError(f"invalid ns {ns!r}: the uri {str(uri)!r} names a name server too; give only one of them")
+        endpoints_in(parsed.location, pyro.config.NS_PORT)
+    return parsed
+
+
+def _refuse_port_alone(uri: Any) -> None:
+    """Pyro looks for this port in several places, ends at another one, and loses it in each copy."""
+    if uri.protocol != "PYRO" and uri.port and not uri.host:
+        raise ValueError(f"invalid uri '{uri}@:{uri.port}': the host is missing, as in {uri}@localhost:{uri.port}")
 
 
 @functools.lru_cache(maxsize=_SHARED_COUNT_MAX)

@@ -1,16 +1,19 @@
-"""The connection of a :class:`hearth.Proxy` to a daemon. It is Pyro's, but notices a machine that has vanished."""
+"""The connection of a :class:`hearth.Proxy` to a daemon. It is Pyro's, but knows how it has ended."""
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import functools
 import math
+import os
 import socket
 import struct
 import sys
-from typing import Any, Callable
+import weakref
+from typing import Any
 
-from ..common.channel import is_readable, keep_alive, limit_retransmissions, poller_of
+from ..common.channel import GOODBYE, keep_alive, limit_retransmissions, poller_of
 from ..common.interruptions import reraise_interruption
 from ..common.pyro import Family
 
@@ -22,6 +25,8 @@ _TICK = 2.0
 _LOST_COUNT_MIN = 3
 #: The bytes that the system takes without waiting for the daemon.
 _BUFFERED_LEN_MIN = 8192
+#: The bytes of a reply that are read at once. That is a whole record of TLS, so none of it stays hidden from ``poll``.
+_READ_LEN = 1 << 14
 #: The fields ``retransmits``, ``probes`` and ``last_ack_recv`` of Linux's ``tcp_info``.
 _TCP_INFO = struct.Struct("=2xBB52xI")
 
@@ -55,55 +60,84 @@ def _has_vanished(sock: socket.socket) -> bool:
 
 
 class Transport:
-    """Looks at the connection now and then while a request is under way. Pyro's own methods read the reply."""
+    """Looks at the connection now and then while a request is under way, to notice a machine that has vanished."""
 
     sock: socket.socket
     objectId: str | None
-    close: Callable[[], None]
 
     def __init__(self, pyro: Family, sock: socket.socket) -> None:
+        self._pid = os.getpid()
         self._base = pyro.sockets.SocketConnection
         self._base.__init__(self, sock)
         #: True once it has failed, or the daemon has closed it.
         self.is_lost = False
+        #: True if the latest call has failed before it began: the daemon has said so, or has not got all of it.
+        self.was_declined = self.was_cut_short = False
         self._errors = pyro.errors
         #: The bytes that were sent since the latest reply. Oneway calls add up.
         self._unanswered_len = 0
+        #: What was received, and Pyro has not asked for yet.
+        self._received = b""
         self._poll = poller_of(sock)
+        _transports.add(self)
+
+    def is_inherited(self) -> bool:
+        """Returns true in a forked child."""
+        return os.getpid() != self._pid
 
     def has_ended(self) -> bool:
         """Returns true if it can take no call. Between calls, there is nothing to read on a sound connection."""
-        # Not with `_poll`, in which the proxy's owner may be waiting.
-        if self.is_lost or is_readable(self.sock):
-            return True
+        if self.is_lost or self._received or os.getpid() != self._pid or self.sock.fileno() < 0 or self._poll(0):
+            self.is_lost = True
         # After oneway calls nobody waits for a reply, so nothing else notices the loss.
-        return self._unanswered_len > 0 and _has_vanished(self.sock)
+        elif self._unanswered_len:
+            self.is_lost = _has_vanished(self.sock)
+        return self.is_lost
 
     def send(self, data: bytes) -> None:
         self._unanswered_len += len(data)
         try:
             if self._unanswered_len <= _BUFFERED_LEN_MIN:
-                self._base.send(self, data)
+                self.sock.sendall(data)
             else:
                 self._send_in_parts(memoryview(data))
         except BaseException as error:
-            self._note_failure("sending", error)
-            raise
+            failure = self._failure("sending", error)
+            if isinstance(failure, self._errors.ConnectionClosedError):
+                self.was_cut_short = True
+            raise failure from error
 
     def recv(self, size: int) -> Any:
         try:
             if self._unanswered_len:
-                self._unanswered_len = 0
-                self._await_reply()
-            return self._base.recv(self, size)
+                self._begin_reply()
+            data, self._received = self._received[:size], self._received[size:]
+            return data if len(data) == size else data + self._base.recv(self, size - len(data))
         except BaseException as error:
-            self._note_failure("receiving", error)
-            raise
+            raise self._failure("receiving", error) from error
 
-    def _await_reply(self) -> None:
-        left = self.sock.gettimeout() or math.inf
-        while not self._poll(1000 * min(left, _TICK)):
+    def _begin_reply(self) -> None:
+        self._unanswered_len = 0
+        # A signal handler may use the proxy meanwhile, and one poller cannot wait twice.
+        poll, left = poller_of(self.sock), self.sock.gettimeout() or math.inf
+        while not self._received and not poll(1000 * min(left, _TICK)):
             left = self._after_tick(left)
+        self._received = self._received or self.sock.recv(_READ_LEN)
+        if self._received == GOODBYE:
+            self.was_declined = True
+            raise ConnectionError("the daemon is stopping, and has not begun the call")
+
+    def close(self) -> None:
+        if self.is_inherited():
+            # Pyro would shut the socket down, and with that the parent's connection.
+            self.sock.close()
+            return
+        # With the goodbye unread, the system would reset the connection, and drop oneway calls that are on their way.
+        if self.is_lost and self._unanswered_len:
+            with contextlib.suppress(OSError, ValueError):
+                self.sock.settimeout(0)
+                self.sock.recv(_READ_LEN)
+        self._base.close(self)
 
     def _send_in_parts(self, rest: memoryview) -> None:
         timeout = self.sock.gettimeout()
@@ -135,13 +169,28 @@ class Transport:
             raise OSError(errno.ETIMEDOUT, "the daemon's machine no longer answers")
         return left - _TICK
 
-    def _note_failure(self, step: str, error: BaseException) -> None:
-        """Marks it as lost, also after an interruption, and raises Pyro's error for one of the socket."""
+    def _failure(self, step: str, error: BaseException) -> Any:
+        """Marks it as lost. Returns Pyro's error for one of the socket, and raises any other error again."""
         self.is_lost = True
-        # From Python 3.10 on, Pyro takes the end that keepalive has found for its own timeout.
-        if isinstance(error, self._errors.TimeoutError) and getattr(error.__context__, "errno", None):
-            raise self._errors.ConnectionClosedError(f"{step}: connection lost: {error.__context__}") from None
-        if isinstance(error, socket.timeout) and error.errno is None:
-            raise self._errors.TimeoutError(f"{step}: timeout") from error
-        if isinstance(error, OSError):
-            raise self._errors.ConnectionClosedError(f"{step}: connection lost: {error}") from error
+        # Pyro wraps the errors of the socket, and with them an OSError of a signal handler.
+        cause = error.__context__ if isinstance(error, self._errors.CommunicationError) else error
+        if not isinstance(cause, OSError):
+            raise error
+        reraise_interruption(cause)
+        # With a number, it is the system that has given up the connection.
+        if isinstance(cause, socket.timeout) and cause.errno is None:
+            return self._errors.TimeoutError(f"{step}: timeout")
+        return self._errors.ConnectionClosedError(f"{step}: connection lost: {cause}")
+
+
+_transports: weakref.WeakSet[Transport] = weakref.WeakSet()
+
+
+def _close_in_child() -> None:
+    for transport in _transports:
+        transport.sock.close()
+
+
+# A child that kept its copies would keep the daemons from seeing that the parent has died.
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_close_in_child)

@@ -39,9 +39,9 @@ def test_calls_end_when_a_machine_vanishes_and_last_while_a_daemon_is_busy(lab, 
     start_worker(lab, "pc", pyro, "PYRO_SERVERTYPE=multiplex", metadata={"busy"})
     desk, pc = (proxy_for(pyro, f"PYRONAME:{host}").pid() for host in ("desk", "pc"))
     idle, connected, begin = proxy_for(pyro, "PYRONAME:bench"), [], Path("begin")
-    idle._pyroBind()
+    idle.pid()
     oneway = proxy_for(pyro, "PYRONAME:bench")
-    oneway._pyroBind()
+    oneway.pid()
 
     def call(host, method, *args):
         proxy = proxy_for(pyro, f"PYRONAME:{host}")

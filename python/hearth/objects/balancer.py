@@ -1,0 +1,112 @@
+"""Decides which worker of a pool gets the next call, at a cost that does not grow with their number.
+
+It knows no sockets, threads, clock or Pyro. Methods return the connections that the caller has to close.
+"""
+
+from __future__ import annotations
+
+import collections
+from typing import Generic, Iterable, TypeVar
+
+from .selection import State
+
+#: The idle connections that are kept to one worker. Each holds one of the 80 threads of Pyro's server.
+_IDLE_COUNT_MAX = 8
+#: The connections to one worker that are opened at a time.
+_CONNECTING_COUNT_MAX = 4
+#: The workers without a call that take turns, and keep their connections. The others are the reserve.
+_RESTING_COUNT_MAX = 128
+#: One of this many calls goes to the reserve, so that all workers get calls in the end.
+_RESERVE_PERIOD = 64
+
+Connection = TypeVar("Connection")
+
+
+class Worker(Generic[Connection]):
+    """A match of the pool's URI."""
+
+    def __init__(self, match: str) -> None:
+        self.match = match
+        self.is_listed = True
+        #: The calls that have chosen it and have not ended, and the open streams.
+        self.load = 0
+        self.idle: list[Connection] = []
+        self.connecting_count = 0
+        #: Why its latest connection could not be opened. Calls then choose it only for a connection that it has.
+        self.failure: State | None = None
+        #: The load under which it is filed, -1 in the reserve, and ``None`` if no call can choose it.
+        self.level: int | None = None
+
+
+class Balancer(Generic[Connection]):
+    """Chooses the worker with the lowest load, and among equals the one that has waited longest."""
+
+    def __init__(self) -> None:
+        #: The listed workers, and those that have lost their tag and still have calls.
+        self.workers: dict[str, Worker[Connection]] = {}
+        #: The workers that a call can choose, by their load. The last item is the reserve.
+        self._levels: list[collections.OrderedDict[Worker[Connection], None]] = [
+            collections.OrderedDict(),
+            collections.OrderedDict(),
+        ]
+        self._choice_count = 0
+
+    def update(self, matches: Iterable[str]) -> list[Connection]:
+        """Takes the result of a lookup. A new worker gets the next call."""
+        listed, surplus = dict.fromkeys(matches), []
+        for worker in [it for it in self.workers.values() if it.is_listed and it.match not in listed]:
+            worker.is_listed = False
+            surplus += self.settle(worker)
+        for match in listed:
+            known = self.workers.get(match)
+            if known is None or not known.is_listed:
+                worker = self.workers[match] = known or Worker(match)
+                worker.is_listed = True
+                surplus += self.settle(worker)
+                if worker.level == 0:
+                    self._levels[0].move_to_end(worker, last=False)
+        return surplus
+
+    def choose(self) -> tuple[Worker[Connection], Connection | None] | None:
+        """Counts a call at a worker. Without a connection, the caller has to open one, and that is counted too."""
+        levels = self._levels
+        self._choice_count += 1
+        level = levels[0]
+        if levels[-1] and not (level and self._choice_count % _RESERVE_PERIOD):
+            level = levels[-1]
+        elif not level:
+            level = next(filter(None, levels), level)
+            if not level:
+                return None
+        worker, _ = level.popitem(last=False)
+        worker.level, worker.load = None, worker.load + 1
+        connection = worker.idle.pop() if worker.idle else None
+        if connection is None:
+            worker.connecting_count += 1
+        self.settle(worker)
+        return worker, connection
+
+    def settle(self, worker: Worker[Connection]) -> list[Connection]:
+        """Files a worker anew. Call it after each change of one."""
+        levels, load, idle, surplus = self._levels, worker.load, worker.idle, []
+        if worker.level is not None:
+            del levels[worker.level][worker]
+            worker.level = None
+        if not worker.is_listed:
+            if not load and not worker.connecting_count:
+                self.workers.pop(worker.match, None)
+            surplus, worker.idle = idle, []
+        elif idle or (worker.failure is None and worker.connecting_count < _CONNECTING_COUNT_MAX):
+            if len(idle) > _IDLE_COUNT_MAX:
+                surplus.append(idle.pop(0))
+            if not load and len(levels[0]) >= _RESTING_COUNT_MAX:
+                surplus += self._retire(levels[0].popitem(last=True)[0])
+            while load >= len(levels) - 1:
+                levels.insert(-1, collections.OrderedDict())
+            worker.level, levels[load][worker] = load, None
+        return surplus
+
+    def _retire(self, worker: Worker[Connection]) -> list[Connection]:
+        surplus, worker.idle = worker.idle, []
+        worker.level, self._levels[-1][worker] = -1, None
+        return surplus
