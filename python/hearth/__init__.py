@@ -12,6 +12,7 @@ Begin with the help of one of these, as in ``help(hearth.serve)``:
 
 - ``serve`` runs a Pyro daemon, and keeps the names of its objects registered.
 - ``Proxy`` is Pyro's proxy, whose calls go to a living object.
+- ``Pool`` spreads independent calls over all workers with some tags.
 - ``publish`` keeps a name registered while a block of code runs.
 - ``elect`` waits until a name is free and holds it, for a standby.
 - ``wait_for`` waits until a name is registered, and ``watch`` yields the changes.
@@ -22,7 +23,8 @@ Begin with the help of one of these, as in ``help(hearth.serve)``:
 from .client.changes import Watch
 from .client.client import Client, connect, wait_for, watch
 from .embedded.cluster import Cluster
-from .leases.claim import Election, Publication, Term, elect, publish
+from .leases.election import Election, Term, elect
+from .leases.publication import Publication, publish
 from .embedded.naming import BroadcastServer, NameServerDaemon, start_ns, start_ns_loop, startNS, startNSloop
 from .objects.pool import Pool
 from .objects.proxy import Proxy

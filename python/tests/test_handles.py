@@ -160,10 +160,10 @@ def test_a_cell_that_runs_again_leaves_no_handle_behind(hearth_ns, patient, monk
 def test_starts_that_overlap_do_not_end_each_other(hearth_ns, patient, monkeypatch):
     monkeypatch.setattr("hearth.leases.claim._RENEWAL_INTERVAL_MAX", 0.5)
     both_have_registered = threading.Barrier(2, timeout=PATIENCE)
-    register = hearth.leases.claim._Claim.register
+    register = hearth.leases.claim.Claim.register
 
-    def register_and_wait(claim, if_revision, timeout):
-        record = register(claim, if_revision, timeout)
+    def register_and_wait(claim, if_revision, *more):
+        record = register(claim, if_revision, *more)
         # A registration that the other one overwrites at once has an unknown outcome, and is tried again.
         if if_revision is None and record is not None:
             both_have_registered.wait()
@@ -172,7 +172,7 @@ def test_starts_that_overlap_do_not_end_each_other(hearth_ns, patient, monkeypat
     def publish():
         return hearth.publish("lamp", URI, ttl=600).start()._claim
 
-    monkeypatch.setattr("hearth.leases.claim._Claim.register", register_and_wait)
+    monkeypatch.setattr("hearth.leases.claim.Claim.register", register_and_wait)
     ns = hearth.connect()
     with contextlib.ExitStack() as stack:
         for start in [Background(publish), Background(publish)]:

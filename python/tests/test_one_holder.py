@@ -141,12 +141,9 @@ def test_the_next_job_starts_when_the_last_has_ended(hearth_ns: hearth.Server, l
 def test_a_server_that_has_lost_its_name_keeps_the_lock_while_a_call_runs(hearth_ns: hearth.Server) -> None:
     program = start_python(
         f"import logging, time, Pyro5.api, hearth\nlogging.basicConfig()\n{PATIENT}"
-        # For the gate, the ttl is over at once.
-        "import types, hearth.serving.gate\n"
-        "hearth.serving.gate.time = types.SimpleNamespace(sleep=time.sleep, monotonic=lambda: time.monotonic() * 1e6)\n"
         "@Pyro5.api.expose\nclass Thing:\n    def work(self):\n        print(flush=True)\n"
         "        while not hearth.connect().list('done'):\n            time.sleep(0.05)\n"
-        f"hearth.serve({{Thing: 'a'}}, standby=True, ttl={LONG})"
+        f"hearth.serve({{Thing: 'a'}}, standby=True, ttl={LONG}, grace=0)"
     )
     try:
         assert program.stdout is not None and program.stderr is not None

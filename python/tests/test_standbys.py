@@ -17,7 +17,7 @@ from test_start_ns import wait_until
 
 import hearth
 from hearth.client.nodes import REGISTRY, Nodes
-from hearth.leases.claim import Election
+from hearth.leases.election import Election
 from hearth.leases.last_holder import LastHolder
 
 pytestmark = pytest.mark.usefixtures("patient")

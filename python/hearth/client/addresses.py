@@ -9,11 +9,12 @@ import ipaddress
 import socket
 import struct
 import sys
-from typing import Iterator
+from typing import Iterator, Mapping
 
 from ..common.endpoints import Endpoint
 from ..common.failover import Search, log
-from ..common.rotation import CLUSTER, NAME_SERVER, addresses_of, host_of
+from ..common.rotation import CLUSTER, NAME_SERVER, REGISTRY, addresses_of, host_of
+from .client import listed_lease
 from .nodes import Nodes
 
 #: Reserved for documentation, so the route to it is the default route. Nothing is sent there.
@@ -26,31 +27,65 @@ _IFREQ_SIZE = struct.calcsize("16s2LH3B0L")
 _SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRINUSE, errno.EAGAIN)
 
 
-def own_address(nodes: Nodes, search: Search) -> str | None:
-    """Returns the address by which this machine reaches the voters, or ``None`` if the name server is on loopback."""
+def own_address(nodes: Nodes, search: Search, may_write: bool = False) -> str | None:
+    """Returns the address by which this machine reaches the voters, or ``None`` if the name server is on loopback.
 
-    def attempt(endpoint: Endpoint) -> tuple[list[str], list[str], bool]:
-        voters, own = [], []
+    A default route leads to any address, so the way that works counts before the route to a voter's peer address.
+    """
+
+    def attempt(endpoint: Endpoint) -> tuple[Endpoint, dict[int, str], list[str]]:
+        voters, own = {}, []
         # The node itself may be a proxy or a learner on localhost. A client without the right to read knows no more.
         with contextlib.suppress(nodes.pyro.errors.NamingError):
             members = nodes.call(search, endpoint, CLUSTER, "members")
-            voters = [host_of(member["peer_addr"]) for member in members if member["voter"] and member["peer_addr"]]
+            voters = {it["id"]: host_of(it["peer_addr"]) for it in members if it["voter"] and it["peer_addr"]}
             listed = nodes.call(search, endpoint, NAME_SERVER, "list", [NAME_SERVER])
             own = [nodes.pyro.URI(listed[NAME_SERVER]).host]
-        return voters, [host for host in (endpoint.address, *own) if host], bool(own)
+        return endpoint, voters, own
 
-    voters, others, may_read = nodes.run(search, attempt)
+    endpoint, voters, own = nodes.run(search, attempt)
     is_everywhere = False
-    for host in voters + others:
+    for host in filter(None, (*voters.values(), endpoint.address, *own)):
         for address in addresses_of(host):
             source = None if is_local(address) else _source_towards(address)
-            if source == address and not may_read:
+            if source == address and not own:
                 return _lasting(address)
+            if source and source != address and host in voters.values():
+                return _working_source(nodes, endpoint, voters, address, may_write) or source
             if source:
                 return source
             # A node of a cluster listens on all interfaces if its name is Debian's 127.0.1.1.
-            is_everywhere |= _is_unspecified(address) or (host in voters and address == "127.0.1.1" != host)
+            is_everywhere |= _is_unspecified(address) or (host in voters.values() and address == "127.0.1.1" != host)
     return next((address for address in _own_addresses() if not is_local(address)), None) if is_everywhere else None
+
+
+def _working_source(
+    nodes: Nodes, endpoint: Endpoint, voters: Mapping[int, str], voter: str, may_write: bool
+) -> str | None:
+    """Returns the near end of the connection that works, unless the route to the address ``voter`` is as good."""
+    is_direct = _source_towards(voter, is_direct=True) is not None
+    with contextlib.suppress(nodes.pyro.errors.PyroError, ValueError):
+        if not endpoint.address or is_local(endpoint.address):
+            return None if is_direct or not may_write else _as_a_node_sees_it(nodes)
+        near = _source_towards(endpoint.address)
+        # This machine may have the floating address.
+        if near in (endpoint.address, _source_towards(voter)):
+            return None
+        # A learner may stand in another network than the voters, which this machine is in as well.
+        if not is_direct or nodes.call(nodes.search(0), endpoint, CLUSTER, "status")["answered_by"] in voters:
+            return near
+    return None
+
+
+def _as_a_node_sees_it(nodes: Nodes) -> str | None:
+    """Returns the address from which a failover proxy on this machine connects. Only a lease tells it."""
+    lease = nodes.write(nodes.search(0), REGISTRY, "grant_lease", 2)
+    try:
+        listed = listed_lease(nodes, nodes.search(0), lease)
+    finally:
+        nodes.write(nodes.search(0), REGISTRY, "revoke_lease", lease)
+    address = str(ipaddress.ip_address((listed or {}).get("client", "").partition("@")[0]))
+    return address if not is_local(address) and is_own(address) else None
 
 
 def is_own(address: str) -> bool:
@@ -119,13 +154,18 @@ def is_local(address: str) -> bool:
     return _is_unspecified(address) or ipaddress.ip_address(address.partition("%")[0]).is_loopback
 
 
-def _source_towards(address: str, source: str | None = None) -> str | None:
-    """Returns ``None`` if there is no route. Raises :exc:`OSError` if the process lacks the means to find out."""
+def _source_towards(address: str, source: str | None = None, is_direct: bool = False) -> str | None:
+    """Returns ``None`` if there is no route, or with ``is_direct`` none without a router.
+
+    Raises :exc:`OSError` if the process lacks the means to find out.
+    """
     try:
         # Connecting a UDP socket only chooses the route.
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as sock:
             if source:
                 sock.bind((source, 0))
+            if is_direct:
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_DONTROUTE, 1)
             sock.connect((address, 9))
             return str(sock.getsockname()[0])
     except OSError as error:

@@ -9,7 +9,7 @@ import time
 from typing import Any, Iterable, Iterator, List, Tuple, Union, cast, overload
 
 from ..common.endpoints import Endpoint, parse_endpoints
-from ..common.failover import log
+from ..common.failover import Search, log
 from ..common.pyro import Family, family, family_name_of
 from ..embedded.cluster import Cluster
 from ..embedded.server import Server
@@ -364,6 +364,17 @@ def nodes_of(ns: Any, uri: object = None) -> Nodes:
     if not (name or ns is None or isinstance(ns, (str, list, tuple, set, Server, Cluster))):
         raise TypeError(f"invalid ns {ns!r}: expected endpoints, the result of hearth.connect, or a Pyro proxy")
     return connect(ns, pyro=name or family_name_of(uri))._nodes
+
+
+def listed_lease(nodes: Nodes, search: Search, lease: str) -> dict[str, Any] | None:
+    """Returns the entry of a lease in the list of leases, or ``None`` if it is not listed."""
+    # Leases are listed in the order of their ids. The rules may deny this client the list.
+    before = f"{max(int(lease, 16) - 1, 0):032x}"
+    with contextlib.suppress(nodes.pyro.errors.NamingError):
+        for listed in nodes.read(search, REGISTRY, "leases", before, 1)["leases"]:
+            if listed["id"] == lease:
+                return dict(listed)
+    return None
 
 
 def uri_text(uri: object) -> str:

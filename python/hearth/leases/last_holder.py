@@ -6,10 +6,10 @@ lease from release 0.8.0 is not tied to its name, and so does not keep the lock 
 
 from __future__ import annotations
 
-import contextlib
 import time
 
-from ..client.nodes import REGISTRY, Nodes
+from ..client.client import listed_lease
+from ..client.nodes import Nodes
 from ..client.records import Record
 from ..common.failover import Search
 from .lock_lease import is_lock_lease
@@ -59,11 +59,5 @@ class LastHolder:
 
 
 def _seconds_of(nodes: Nodes, search: Search, lease: str) -> float | None:
-    """Returns the duration of a lease, or ``None`` if it is not listed."""
-    # Leases are listed in the order of their ids. The rules may deny this client the list.
-    before = f"{max(int(lease, 16) - 1, 0):032x}"
-    with contextlib.suppress(nodes.pyro.errors.NamingError):
-        for listed in nodes.read(search, REGISTRY, "leases", before, 1)["leases"]:
-            if listed["id"] == lease:
-                return float(listed["seconds"])
-    return None
+    listed = listed_lease(nodes, search, lease)
+    return None if listed is None else float(listed["seconds"])

@@ -8,6 +8,7 @@ import ipaddress
 import socket
 
 from ..client.addresses import is_local, is_own
+from ..common.pyro import Family
 from ..common.rotation import addresses_of
 
 
@@ -52,3 +53,12 @@ class Certificate:
             f"clients would refuse this daemon at {host}, because {self._path} covers only {covered}: pass host= with "
             "one of these, or make a certificate for this machine with `nsctl certs node HOST`"
         )
+
+
+def certificate_of(pyro: Family) -> Certificate | None:
+    """Returns the certificate of the daemons of this process, if they use TLS."""
+    # Pyro reports a file that cannot be read.
+    with contextlib.suppress(OSError, AttributeError):
+        if pyro.config.SSL:
+            return Certificate(pyro.config.SSL_SERVERCERT)
+    return None

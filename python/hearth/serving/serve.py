@@ -8,29 +8,22 @@ import importlib
 import math
 import os
 import secrets
-import socket
-import sys
 import threading
 import time
-from typing import Any, Callable, Mapping, TypeVar
+from typing import Any, Mapping, TypeVar
 
-from ..client.addresses import is_own, own_address
-from ..client.client import Client, NameServer, nodes_of, tag_list
+from ..client.addresses import own_address
+from ..client.client import Client, NameServer, nodes_of, seconds, tag_list
 from ..client.nodes import Nodes
 from ..client.records import Tags
-from ..common import threads
-from ..common.channel import shut_down
 from ..common.failover import log
 from ..common.pyro import Family, family_name_of
-from ..leases.claim import Election, Publication, elect, publish
-from .certificate import Certificate
-from .gate import Gate
+from ..leases.claim import TTL_MIN, listing
+from ..leases.election import Election, elect
+from ..leases.publication import Publication
+from .certificate import certificate_of
+from .station import Station
 from .stop import Stop
-
-#: Seconds between two looks at this machine's address.
-_TICK = 0.5
-#: Seconds that the end waits for a standby's thread.
-_RESIGN_TIMEOUT = 10.0
 
 Holder = TypeVar("Holder", Publication, Election)
 
@@ -44,16 +37,20 @@ def serve(
     host: str | None = None,
     port: int = 0,
     ttl: float = 10,
+    grace: float | None = None,
     ns: NameServer = None,
     daemon: Any = None,
 ) -> None:
     """Serves classes or objects under their names, as Pyro's ``serve`` does, and keeps the names registered.
 
     It runs the daemon's request loop until Ctrl-C, SIGTERM or the daemon's ``shutdown``. It then removes the names,
-    gives running calls up to ``ttl`` seconds to finish, closes the daemon and returns.
+    finishes the work under way, closes the daemon and returns. That work is the running calls, the oneway calls that
+    have arrived, and the open streams. It begins no other call, and tells its caller so; :class:`hearth.Proxy` and
+    :class:`hearth.Pool` then send that call elsewhere. If the name server is away, the names hold it up for about 5
+    seconds.
 
-    Each name costs a thread and a lease: two writes at the start, one at the end, and three calls for each renewal,
-    which is about one call a second by default. Requests are served once the last name is registered.
+    All names share one lease and one thread, and by default cost less than one call a second. Requests are served once
+    the last name is registered.
 
     Args:
         objects: Maps each Pyro4 or Pyro5 class or object to its name, or to ``None`` for no name.
@@ -67,6 +64,8 @@ def serve(
             that the certificate covers, and raises ``DaemonError`` if there is none.
         port: The daemon's port; 0 picks a free one.
         ttl: Seconds after which the names of a dead program expire; 2 or more.
+        grace: Seconds from the signal for which the work under way may go on; by default ``ttl``. It logs what it has
+            to cut off then. A second signal ends that time.
         ns: The name server, such as ``"alpha,beta,gamma"``. By default, ``connect()``. If no node answers within 10
             seconds, ``serve`` raises ``CommunicationError``; a standby keeps waiting. To wait at a boot, first call
             ``hearth.wait_for("Pyro.NameServer")``. For another timeout or an HMAC key, pass a client from
@@ -79,7 +78,8 @@ def serve(
         raise TypeError(f"invalid daemon {daemon!r}: expected a Daemon of Pyro4 or Pyro5")
     if daemon is not None and (host is not None or port):
         raise ValueError("host and port have no effect on a daemon of your own: pass them to its constructor")
-    nodes, stop, thread = nodes_of(ns, daemon), Stop(ttl), threading.get_ident()
+    grace = seconds("ttl", ttl, TTL_MIN) if grace is None else seconds("grace", grace, 0)
+    nodes, stop, thread = nodes_of(ns, daemon), Stop(grace), threading.get_ident()
     pyro = nodes.pyro if daemon is None else Family(str(family_name_of(daemon)))
     client, timeout = Client(nodes), math.inf if standby else nodes.timeout
     kind = pyro.config.SERVERTYPE if daemon is None else type(daemon.transportServer).__name__
@@ -88,18 +88,17 @@ def serve(
             found, place = (None, {}) if daemon is not None else _place(nodes, host, timeout)
             # After a change of address, the new registrations replace the old ones without a gap.
             with running.pop_all():
-                station = _Station(pyro, daemon or _new_daemon(nodes, port, place), found, ttl)
-                running.callback(station.close)
+                station = Station(pyro, daemon or _new_daemon(nodes, port, place), found)
+                running.callback(_close, station, stop, grace)
                 uris = [(name, station.daemon.register(thing, force=True)) for thing, name in names]
                 named = {name: uri for name, uri in uris if name}
                 if standby:
-                    station.stand_by(functools.partial(_served, elect, *named.popitem(), ttl, client, tags))
+                    station.stand_by(functools.partial(_stand_by, *named.popitem(), ttl, client, tags))
                 else:
-                    station.gate.open(threading.Event())
-                    handles = [running.enter_context(_served(publish, *it, tags, ttl, client)) for it in named.items()]
-                    stop.withdraw = functools.partial(_close_all, handles)
-                    station.announce(", ".join(named))
-            stop.is_in_call = functools.partial(station.gate.busy.__contains__, thread)
+                    station.publish(_advising(Publication(named, tags, ttl, client)) if named else None)
+                    station.announce(listing(list(named)))
+            stop.is_in_call = functools.partial(station.gate.is_handling, thread)
+            stop.refuse, stop.withdraw = station.gate.stop, station.withdraw
             if station.run(lambda: not stop.is_requested):
                 return
             log.warning("this machine no longer has the address %s", found)
@@ -118,23 +117,18 @@ def _names(objects: Mapping[Any, str | None], unique: bool, standby: bool) -> li
     return names
 
 
-def _served(hold: Callable[..., Holder], *arguments: object) -> Holder:
-    handle = hold(*arguments)
+def _advising(handle: Holder) -> Holder:
     handle._cure = "pass host={0!r}, or create a daemon with host='0.0.0.0', nathost={0!r}, natport=0"
     return handle
 
 
-def _close_all(handles: list[Publication]) -> None:
-    for handle in handles:
-        handle.close()
+def _stand_by(name: str, uri: Any, ttl: float, client: Client, tags: Tags | None) -> Election:
+    return _advising(elect(name, uri, ttl, client, tags))
 
 
-def _certificate(pyro: Family) -> Certificate | None:
-    # Pyro reports a file that cannot be read.
-    with contextlib.suppress(OSError, AttributeError):
-        if pyro.config.SSL:
-            return Certificate(pyro.config.SSL_SERVERCERT)
-    return None
+def _close(station: Station, stop: Stop, grace: float) -> None:
+    end = time.monotonic() + grace
+    station.close(lambda: min(end, stop.deadline))
 
 
 def _place(nodes: Nodes, host: str | None, timeout: float) -> tuple[str | None, dict[str, Any]]:
@@ -142,7 +136,7 @@ def _place(nodes: Nodes, host: str | None, timeout: float) -> tuple[str | None, 
     config = nodes.pyro.config
     if host is not None or "PYRO_HOST" in os.environ or config.HOST != "localhost":
         return None, {"host": host}
-    found, certificate = own_address(nodes, nodes.search(timeout)), _certificate(nodes.pyro)
+    found, certificate = own_address(nodes, nodes.search(timeout), may_write=True), certificate_of(nodes.pyro)
     if certificate is None or config.NATHOST:
         return found, {"host": found}
     place = certificate.place(found or "localhost")
@@ -159,89 +153,3 @@ def _new_daemon(nodes: Nodes, port: int, place: Mapping[str, Any]) -> Any:
     if nodes.hmac_key:
         daemon._pyroHmacKey = nodes.hmac_key
     return daemon
-
-
-class _Station:
-    """A daemon behind its gate. ``found`` is this machine's address, unless the daemon's was given."""
-
-    def __init__(self, pyro: Family, daemon: Any, found: str | None, ttl: float) -> None:
-        self.daemon, self.gate = daemon, Gate(pyro, daemon, ttl)
-        self._listener, self._found = daemon.sock, found
-        self._has_address, self._looked_at = True, time.monotonic()
-        self._is_closed, self._pid = threading.Event(), os.getpid()
-        #: The standby's thread, its latest election, and the error that has ended it.
-        self._standby: threading.Thread | None = None
-        self._election: Election | None = None
-        self._error: Exception | None = None
-        uri, certificate = daemon.uriFor("any"), _certificate(pyro)
-        self._location = uri.location
-        if certificate is not None and uri.host and not certificate.covers(uri.host):
-            log.warning("%s", certificate.complaint(uri.host))
-
-    def announce(self, names: str) -> None:
-        """Says that it serves. Scripts wait for this line, so the names must be registered by now."""
-        log.info("serving %s at %s", names, self._location)
-        if not log.hasHandlers():
-            print(f"serving {names} at {self._location}", file=sys.stderr)
-
-    def run(self, goes_on: Callable[[], bool]) -> bool:
-        """Runs the request loop. Returns false if it has ended because the address is gone."""
-
-        def condition() -> bool:
-            if self._found is not None and time.monotonic() > self._looked_at + _TICK:
-                self._has_address, self._looked_at = is_own(self._found), time.monotonic()
-            return self._has_address and self._error is None and goes_on()
-
-        self.daemon.requestLoop(condition)
-        if self._error is not None:
-            raise self._error
-        return self._has_address or not goes_on()
-
-    def stand_by(self, election: Callable[[], Election]) -> None:
-        """Opens the gate for each term that it wins, in a thread."""
-
-        def compete() -> None:
-            try:
-                while True:
-                    self._election = election()
-                    if self._is_closed.is_set():
-                        return self._election.close()
-                    with self._election as term:
-                        self.gate.open(term.lost)
-                        self.announce(term.name)
-                        term.lost.wait()
-                        self.gate.close()
-                        if not self._is_closed.is_set():
-                            log.warning("lost %s: closed all connections, and standing by", term.name)
-                            # The end of the block lets the next holder start.
-                            self.gate.await_calls(term._has_lease)
-            except Exception as error:
-                self._error = error
-
-        self._standby = threads.start("serve", compete)
-
-    def close(self) -> None:
-        """Lets running calls finish, and only then gives up a standby's name."""
-        # A child that a method has forked leaves through `serve` too, and shares the sockets with its parent.
-        if os.getpid() != self._pid:
-            return
-        threads.drop_interrupted_waits()
-        self._is_closed.set()
-        with contextlib.ExitStack() as steps:
-            steps.callback(self.daemon.close)
-            steps.callback(self._resign)
-            # Nothing accepts connections any more, so new clients must not wait.
-            shut_down(self._listener)
-            # Only on Linux does that suffice. Pyro needs an open Unix socket to find and remove its file.
-            if self._listener.family in (socket.AF_INET, socket.AF_INET6):
-                self._listener.close()
-            self.gate.close()
-
-    def _resign(self) -> None:
-        election = self._election
-        if self._standby is not None and election is not None:
-            # Its own thread gives up a name that it holds.
-            if hasattr(election, "lost"):
-                election.lost.set()
-                self._standby.join(_RESIGN_TIMEOUT)
-            election.close()

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import signal
 import socket
 import threading
+import time
 from typing import Any, Callable, Iterator
 
 from ..common import threads
@@ -14,6 +16,8 @@ from ..common.failover import log
 
 #: Seconds that an interrupted call has to end, before SIGTERM ends the process.
 _EXIT_TIMEOUT = 3.0
+#: Seconds between two looks at the thread of `serve` during a stop.
+_TICK = 0.05
 
 #: The handlers that this module has replaced, and the socket that gets the numbers of signals.
 _replaced: dict[int, Any] = {}
@@ -25,21 +29,26 @@ _masks: dict[int, Any] = {}
 class Stop:
     """The request to stop. Signals that the program handles or ignores stay its own, and so do all in another thread.
 
-    With the multiplex server, calls run in the main thread. A signal then waits for the running call, up to ``ttl``.
+    With the multiplex server, calls run in the main thread. A signal then waits for the running call, up to ``grace``.
     """
 
-    def __init__(self, ttl: float) -> None:
+    def __init__(self, grace: float) -> None:
         self.is_requested = False
+        #: The time at which work is cut off, once a signal has come.
+        self.deadline = math.inf
         #: Returns true while the thread of ``serve`` is in a call.
         self.is_in_call: Callable[[], bool] = lambda: False
-        #: Removes the names while that call goes on.
+        #: Keeps further calls from beginning. The handler calls it.
+        self.refuse: Callable[[], None] = lambda: None
+        #: Removes the names and sends the callers elsewhere, while a call goes on.
         self.withdraw: Callable[[], None] = lambda: None
-        self._ttl = ttl
-        self._is_overdue = False
+        self._grace = grace
 
     def _handle(self, _number: int, _frame: object) -> None:
-        may_wait, self.is_requested = not (self.is_requested or self._is_overdue), True
-        if not (may_wait and self.is_in_call()):
+        now, is_first, self.is_requested = time.monotonic(), not self.is_requested, True
+        self.deadline = min(self.deadline, now + self._grace if is_first else now)
+        self.refuse()
+        if not (self.is_in_call() and now < self.deadline):
             raise KeyboardInterrupt
 
     @contextlib.contextmanager
@@ -96,13 +105,18 @@ class Stop:
             return not self.is_requested or self.is_in_call()
 
         number = next_signal(None)
-        if not number or not is_stuck():
+        if not number:
             return
-        threads.start("serve", self.withdraw)
-        second = next_signal(self._ttl)
-        if second == 0 or not is_stuck():
+        self.deadline = min(self.deadline, time.monotonic() + self._grace)
+        if is_stuck():
+            threads.start("serve", self.withdraw)
+        # The thread of `serve` may also begin a call later, such as that for an item of a stream.
+        second = None
+        while second != 0 and not (is_stuck() and (second or time.monotonic() >= self.deadline)):
+            second = next_signal(_TICK)
+        if second == 0:
             return
-        self._is_overdue = True
+        self.deadline = -math.inf
         if second is None and os.name == "posix":
             os.kill(os.getpid(), number)
         elif second is None:
