@@ -1,12 +1,13 @@
 """A pool of workers that survives the death of one.
 
 `worker_pool.py work` is one worker, with the tag `squarer`. Without `work`, the program starts three under a tag of its
-own, calls any of them, and kills one, whose name then expires. Needs a Hearth name server that Pyro finds.
+own, spreads calls over them, and kills one, whose name then expires. Needs a Hearth name server that Pyro finds.
 """
 
 import secrets
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import hearth
 
@@ -23,28 +24,28 @@ class Squarer:
 
 
 def work(tag: str = "squarer") -> None:
-    hearth.serve({Squarer: f"{tag}."}, unique=True, metadata={tag})
+    hearth.serve({Squarer(): f"{tag}."}, unique=True, metadata={tag})
 
 
-def square(tag: str, number: int) -> int:
-    """Asks any living worker, even while the name of a dead one is still registered."""
-    with hearth.Proxy(f"PYROMETA:{tag}") as worker:
-        return int(worker.square(number))
+def squares(pool: hearth.Pool, numbers: range) -> "list[int]":
+    """Each call goes to a living worker, even while the name of a dead one is still registered."""
+    with ThreadPoolExecutor(4) as threads:
+        return list(threads.map(pool.square, numbers))
 
 
 def main() -> None:
     ns, tag = hearth.connect(), f"example.squarer.{secrets.token_hex(4)}"
-    with ns.watch(tag, timeout=60) as changes:
+    with ns.watch(tag, timeout=60) as changes, hearth.Pool(f"PYROMETA:{tag}") as pool:
         workers = [subprocess.Popen([sys.executable, __file__, "work", tag]) for _ in range(3)]
         try:
             for _ in workers:
                 next(changes)  # its registration
-            print(len(ns.list(tag)), "workers:", [square(tag, number) for number in range(5)])
+            print(len(ns.list(tag)), "workers:", squares(pool, range(5)))
             workers[0].kill()
             workers[0].wait()
-            print("one was killed:", [square(tag, number) for number in range(5, 10)])
+            print("one was killed:", squares(pool, range(5, 10)))
             print("its name expired:", next(changes)["event"])
-            print(len(ns.list(tag)), "workers:", [square(tag, number) for number in range(10, 15)])
+            print(len(ns.list(tag)), "workers:", squares(pool, range(10, 15)))
         finally:
             for worker in workers:
                 worker.terminate()

@@ -80,7 +80,7 @@ def test_calls_that_do_not_overlap_go_round_on_kept_connections():
 
 def test_a_thousand_workers_need_few_connections_and_all_get_calls():
     farm, called = Farm(1000), set()
-    for _ in range(64_000):
+    for _ in range(128_000):
         called.add(farm.call())
         assert len(farm.open) <= 128
     assert len(called) == 1000 and farm.opened_count < 1200

@@ -23,6 +23,11 @@ MAIN_USES = [
     "test_object_proxy.py::test_a_kept_proxy_moves_before_it_sends_and_never_after",
     "test_object_proxy.py::test_a_frozen_worker_is_left_out_and_gets_one_connection",
     "test_object_proxy_beside_pyro.py::test_calls_and_settings",
+    "test_object_proxy_in_programs.py::test_threads_reach_one_instance_and_get_their_own_answers",
+    "test_pool.py::test_settings_errors_and_the_end_of_a_block",
+    "test_serve_stop.py::test_many_names_share_a_lease_and_cost_two_calls_for_a_renewal",
+    "test_serve_stop.py::test_an_open_stream_may_finish[plain-thread-Pyro4]",
+    "test_serve_stop.py::test_oneway_calls_that_were_sent_still_run[plain-thread-Pyro5]",
     "test_proxy.py::test_the_name_server_is_at_the_proxy_and_batches_pass",
     "test_start_ns.py::test_it_returns_what_pyro_returns",
 ]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares the time of calls through `hearth.Proxy` with that through Pyro's proxy.
+"""Compares the time of calls through `hearth.Proxy` and `hearth.Pool` with that through Pyro's proxy.
 
 usage: measure_proxy.py [--pairs 200]
 
@@ -9,13 +9,14 @@ HEARTH_BIN_DIR or on the PATH.
 """
 
 import argparse
+import contextlib
 import importlib
 import os
 import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -33,7 +34,18 @@ class Echo:
     def echo(self, value):
         return value
 
-hearth.serve({{Echo: {name!r}}}, host="127.0.0.1", ns={location!r})
+hearth.serve({{Echo: {name!r}}}, metadata={{{name!r}}}, host="127.0.0.1", ns={location!r})
+"""
+#: One process has all workers of a large pool, each under its own object id.
+CROWD = """
+import hearth, {module} as pyro
+pyro.config.THREADPOOL_SIZE = 1000
+Echo = pyro.expose(type("Echo", (), {{"echo": lambda self, value: value}}))
+daemon, ns = pyro.Daemon("127.0.0.1"), hearth.connect({location!r})
+for number in range(1000):
+    tags = ["{name}.1000", *["{name}.8"] * (number < 8)]
+    ns.register(f"{name}.{{number}}", daemon.register(Echo()), metadata=tags)
+daemon.requestLoop()
 """
 
 Step = Callable[[], object]
@@ -64,7 +76,29 @@ LOADS = [
     ("the same with 1 MiB each way, by marshal", kept_with_a_megabyte, "PYRONAME:{name}"),
     ("a new `PYRONAME` proxy with one call", new, "PYRONAME:{name}"),
     ("the same with the name server in the URI", new, "PYRONAME:{name}@{location}"),
+    ("a call through a pool with one worker", kept, "PYROMETA:{name}"),
 ]
+
+
+def large_pool(pyro: Any, name: str, location: str, pair_count: int) -> str:
+    """Returns the cells for a pool of 8 workers, and one of 1,000."""
+    with running(CROWD.format(module=MODULES[name], name=name, location=location)):
+        hearth.wait_for(f"{name}.999", timeout=60, ns=location)
+        steps = [kept(hearth.Pool, pyro.URI(f"PYROMETA:{name}.{count}")) for count in (8, 1000)]
+        # The first call at each worker opens a connection.
+        for step in steps * 200:
+            step()
+        return compare(steps, pair_count)
+
+
+@contextlib.contextmanager
+def running(code: str) -> Iterator[None]:
+    environment = {**os.environ, "PYTHONPATH": PACKAGE}
+    with subprocess.Popen([sys.executable, "-c", code], env=environment, stderr=subprocess.DEVNULL) as worker:
+        try:
+            yield
+        finally:
+            worker.kill()
 
 
 def turn(step: Step) -> float:
@@ -92,17 +126,14 @@ def compare(steps: list[Step], pair_count: int) -> str:
 def measure(name: str, server: hearth.Server, pair_count: int) -> None:
     pyro, location = importlib.import_module(MODULES[name]), server.location
     pyro.config.NS_HOST, pyro.config.NS_PORT = server.host, server.port
-    code = WORKER.format(module=MODULES[name], name=name, location=location)
-    environment = {**os.environ, "PYTHONPATH": PACKAGE}
-    with subprocess.Popen([sys.executable, "-c", code], env=environment, stderr=subprocess.DEVNULL) as worker:
-        try:
-            hearth.wait_for(name, timeout=60, ns=location)
-            for title, load, text in LOADS:
-                uri = pyro.URI(text.format(name=name, location=location))
-                cells = compare([load(pyro.Proxy, uri), load(hearth.Proxy, uri)], pair_count)
-                print(f"| {title} | {name} | {cells} |", flush=True)
-        finally:
-            worker.kill()
+    with running(WORKER.format(module=MODULES[name], name=name, location=location)):
+        hearth.wait_for(name, timeout=60, ns=location)
+        for title, load, text in LOADS:
+            uri = pyro.URI(text.format(name=name, location=location))
+            kind = hearth.Pool if uri.protocol == "PYROMETA" else hearth.Proxy
+            cells = compare([load(pyro.Proxy, uri), load(kind, uri)], pair_count)
+            print(f"| {title} | {name} | {cells} |", flush=True)
+    print(f"| a pool of 1,000 workers, against one of 8 | {name} | {large_pool(pyro, name, location, pair_count)} |")
 
 
 def main() -> None:
@@ -114,7 +145,7 @@ def main() -> None:
     server = hearth.Server(["-n", "127.0.0.1", "-p", "0", "-x", "-s", "memory"])
     server.start()
     try:
-        print("| | Pyro | its proxy, µs | `hearth.Proxy`, µs | ratio (quartiles) |\n|---|---|---:|---:|---:|")
+        print("| | Pyro | its proxy, µs | Hearth, µs | ratio (quartiles) |\n|---|---|---:|---:|---:|")
         for name in MODULES:
             measure(name, server, pair_count)
     finally:

@@ -11,7 +11,7 @@ from .endpoints import Endpoint
 from .failover import TRY_ELSEWHERE, Declined, NodeFailure, refusal
 from .handshake import handshake_of
 from .interruptions import reraise_interruption
-from .pyro import Family
+from .pyro import Family, disown
 from .rotation import NAME_SERVER
 
 #: The starts of the errors of a node that is too busy for a call.
@@ -66,6 +66,7 @@ class Connection:
             kind = refusal(str(error)) if any(part in str(error) for part in _REFUSALS) else NodeFailure
             raise kind(str(error)) from error
         self._proxy._pyroConnection = transport
+        disown(self._proxy)
 
     def call(
         self,
@@ -109,6 +110,7 @@ class Connection:
             raise
         finally:
             self.channel.on_silence = give_up
+            disown(self._proxy)
 
     @property
     def is_open(self) -> bool:

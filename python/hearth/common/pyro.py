@@ -126,6 +126,11 @@ def family(preferred: str) -> Family | None:
     return None
 
 
+def disown(proxy: object) -> None:
+    """Makes a proxy of Pyro5 forget its owner. If that is a greenlet whose thread ends, greenlet searches the heap."""
+    vars(proxy)["_Proxy__pyroOwnerThread"] = None
+
+
 def family_name_of(value: object) -> str | None:
     """Returns ``Pyro4`` or ``Pyro5`` for a proxy, a URI or another object of that package."""
     return family_name_of_class(cast(type, type(value)))

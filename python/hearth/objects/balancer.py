@@ -17,7 +17,7 @@ _CONNECTING_COUNT_MAX = 4
 #: The workers without a call that take turns, and keep their connections. The others are the reserve.
 _RESTING_COUNT_MAX = 128
 #: One of this many calls goes to the reserve, so that all workers get calls in the end.
-_RESERVE_PERIOD = 64
+_RESERVE_PERIOD = 128
 
 Connection = TypeVar("Connection")
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast
 
 from ..client.client import NameServer, seconds
 from ..client.records import URI
-from ..common.pyro import Family, family_name_of
+from ..common.pyro import Family, disown, family_name_of
 from . import selection
 from .link import DEFAULT_TIMEOUT, Link, keep_from_children, may_resend
 from .probes import is_private, is_probe
@@ -237,6 +237,7 @@ def _drop_lock(proxy: Any) -> None:
     """The turns take the place of Pyro4's lock too, which another thread may hold at a fork."""
     if family_name_of(proxy) == "Pyro4":
         vars(proxy)["_Proxy__pyroConnLock"] = _NO_LOCK
+    disown(proxy)
 
 
 def _unpickled(cls: type, name: str, resolver: Resolver, limits: Limits | None, settings: dict[str, Any]) -> Any:

@@ -78,6 +78,8 @@ class Transport:
         self._unanswered_len = 0
         #: What was received, and Pyro has not asked for yet.
         self._received = b""
+        #: True after a large reply. The next is then not read ahead, because joining its parts would copy it.
+        self._was_large = False
         self._poll = poller_of(sock)
         _transports.add(self)
 
@@ -112,7 +114,10 @@ class Transport:
             if self._unanswered_len:
                 self._begin_reply()
             data, self._received = self._received[:size], self._received[size:]
-            return data if len(data) == size else data + self._base.recv(self, size - len(data))
+            self._was_large = size > _READ_LEN
+            if len(data) == size:
+                return data
+            return data + self._base.recv(self, size - len(data)) if data else self._base.recv(self, size)
         except BaseException as error:
             raise self._failure("receiving", error) from error
 
@@ -122,7 +127,7 @@ class Transport:
         poll, left = poller_of(self.sock), self.sock.gettimeout() or math.inf
         while not self._received and not poll(1000 * min(left, _TICK)):
             left = self._after_tick(left)
-        self._received = self._received or self.sock.recv(_READ_LEN)
+        self._received = self._received or self.sock.recv(1 if self._was_large else _READ_LEN)
         if self._received == GOODBYE:
             self.was_declined = True
             raise ConnectionError("the daemon is stopping, and has not begun the call")

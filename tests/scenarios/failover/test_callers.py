@@ -107,3 +107,28 @@ for line in sys.stdin:
     for fault in "unplugged", "killed":
         with lab.fault("alpha", fault):
             call(fault)
+
+
+@pytest.mark.hosts("alpha", "beta", "gamma", "bench")
+def test_a_worker_publishes_the_address_that_reaches_the_cluster_and_not_its_default_route(lab, pyro):
+    lab.init("", settings='host = "0.0.0.0"')
+    lab.start()
+    for number, host in enumerate(("alpha", "beta", "gamma"), 1):
+        lab.run(host, f"ip address add 192.168.5.{number}/24 dev eth0")
+    lab.run("bench", "ip address add 192.168.5.20/24 dev eth0")
+    lab.spawn("bench", "proxy", "hearth-ns proxy 192.168.5.1 --no-learn")
+    lab.wait_for("bench", "proxy", "URI = ")
+
+    def published(ns):
+        program = f"""
+import hearth, {pyro.replace("5", "5.api")} as pyro
+pyro.Daemon.requestLoop = lambda daemon, _: print(daemon.locationStr)
+hearth.serve({{type("Thing", (), {{}}): "thing"}}, ns=hearth.connect({ns!r}, timeout={PATIENCE}))
+"""
+        return lab.python("bench", program).split()[-1].rpartition(":")[0]
+
+    assert [published("alpha"), published("192.168.5.2")] == [lab.hosts["bench"].address, "192.168.5.20"]
+    lab.run("bench", f"ip address del {lab.hosts['bench'].address}/24 dev eth0")
+    lab.run("bench", "ip link add wifi up type bridge && ip address add 172.20.0.20/24 dev wifi")
+    lab.run("bench", "ip route replace default via 172.20.0.1")
+    assert [published("192.168.5.1"), published("localhost")] == ["192.168.5.20"] * 2
