@@ -46,7 +46,7 @@ def test_calls_end_when_a_machine_vanishes_and_last_while_a_daemon_is_busy(lab, 
     def call(host, method, *args):
         proxy = proxy_for(pyro, f"PYRONAME:{host}")
         proxy._pyroSerializer = "marshal"
-        proxy._pyroBind()
+        proxy._pyroGetMetadata()
         connected.append(host)
         until("the calls may begin", lambda: begin.exists() or (method == "work" and len(connected) == 6))
         return getattr(proxy, method)(*args)
@@ -58,7 +58,7 @@ def test_calls_end_when_a_machine_vanishes_and_last_while_a_daemon_is_busy(lab, 
         for file in done.values():
             after_a_failure.callback(Path(file).touch)
         calls = [("bench", "work", done["bench"]), ("bench", "pid"), ("bench", "length", LARGE)]
-        lost = [threads.submit(call, *it) for it in calls]
+        *lost, half_sent = [threads.submit(call, *it) for it in calls]
         calls = [("pc", "work", done["pc"]), ("pc", "pid"), ("pc", "length", LARGE)]
         slow = [threads.submit(call, *it) for it in calls]
         until("both long calls run", lambda: all(Path(f"{file}.begun").exists() for file in done.values()))
@@ -68,11 +68,11 @@ def test_calls_end_when_a_machine_vanishes_and_last_while_a_daemon_is_busy(lab, 
 
         assert {proxy_for(pyro, POOL).pid() for _ in range(30)} == {desk}
         closed = importlib.import_module(f"{pyro}.errors").ConnectionClosedError
-        assert [type(raised(it.result, PATIENCE)) for it in lost] == [closed] * 3
+        assert [type(raised(it.result, PATIENCE)) for it in lost] == [closed] * 2
         until("the idle proxy has noticed", idle._pyroConnection.has_ended)
         until("the proxy that awaits no reply has noticed", oneway._pyroConnection.has_ended)
         hearth.connect("alpha").register("bench", hearth.connect("alpha").lookup("desk"))
-        assert idle.pid() == oneway.pid() == desk
+        assert idle.pid() == oneway.pid() == desk and half_sent.result(PATIENCE) == len(LARGE)
 
         # By now the busy daemon has not read for longer than it took to give up the other machine.
         time.sleep(5)
