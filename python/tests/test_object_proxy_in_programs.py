@@ -276,6 +276,11 @@ def test_a_proxy_that_travels_keeps_its_registry(hearth_ns, workers, monkeypatch
         assert run(workers, f"import pickle; print(pickle.loads({pickled!r}).pid())") == [str(wanted)]
 
 
+def test_a_sent_proxy_does_not_point_another_machine_at_its_own_localhost(workers):
+    uris = [workers.proxy(NAMED, ns=ns).__getstate__()[0] for ns in ("localhost:9090", "alpha:9090")]
+    assert list(map(str, uris)) == [NAMED, f"{NAMED}@alpha:9090"]
+
+
 @needs("SIGALRM")
 @pytest.mark.parametrize("step", ["sendall", "recv"])
 def test_the_error_of_a_signal_handler_is_not_taken_for_the_sockets(workers, step):

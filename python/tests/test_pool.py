@@ -7,6 +7,7 @@ import logging
 import os
 import pickle
 import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -113,7 +114,9 @@ def test_a_call_that_has_begun_is_repeated_only_by_max_retries(hearth_ns, worker
 def test_calls_wait_in_order_for_a_worker_that_takes_no_further_connection(hearth_ns, workers, caplog, setting):
     name, value = setting.split("=")
     workers.start(environment={f"PYRO_{name}": value, "PYRO_THREADPOOL_SIZE_MIN": "1"})
-    pool, calls = pool_of(workers), []
+    pool, calls, lookups = pool_of(workers), [], []
+    resolver, matches = pool._template._hearth.resolver, pool._template._hearth.resolver.matches
+    resolver.matches, began_at = lambda *given: lookups.append(1) or matches(*given), time.monotonic()
     occupy(pool, "go")
     pool._template._hearth.given_limits = pool._template._hearth.given_limits._replace(timeout=0.01)
     for number in range(4):
@@ -121,6 +124,7 @@ def test_calls_wait_in_order_for_a_worker_that_takes_no_further_connection(heart
         wait_until(lambda: len(waits(caplog)) == len(calls))
     Path("go").touch()
     assert [call.result() for call in calls] == [0, 1, 2, 3]
+    assert len(lookups) <= 10 + 5 * (time.monotonic() - began_at)
     if name == "THREADPOOL_SIZE":
         assert Path("jobs").read_text().split()[::2] == ["0", "1", "2", "3"]
 

@@ -173,7 +173,7 @@ class Dispatcher:
                     if grant is None:
                         self._judge_wait(patience)
                 if grant is None:
-                    if self._asked_at < max(patience.tries_since, time.monotonic() - _WAITING_INTERVAL):
+                    if self._is_lookup_due(patience):
                         self._start_lookup()
                     ticket.news.wait(_WAITING_INTERVAL)
                     self._end_streams()
@@ -184,6 +184,11 @@ class Dispatcher:
         except BaseException:
             self._cancel(ticket)
             raise
+
+    def _is_lookup_due(self, patience: _Patience) -> bool:
+        if self._running_count:
+            return self._asked_at < time.monotonic() - _REFRESH_INTERVAL
+        return self._asked_at < max(patience.tries_since, time.monotonic() - _WAITING_INTERVAL)
 
     def _await_connection(self, ticket: _Ticket, worker: Worker[Any], patience: _Patience) -> None:
         ticket.awaited = worker
@@ -301,8 +306,10 @@ class Dispatcher:
         return due
 
     def _wake_queue(self) -> None:
-        for ticket in self._queue:
-            ticket.news.set()
+        """Lets the calls that search for a worker see whether to give up."""
+        if not self._running_count:
+            for ticket in self._queue:
+                ticket.news.set()
 
     def _start_connecting(self, worker: Worker[Any], ticket: _Ticket | None) -> None:
         context = self._link.pyro.context
@@ -339,8 +346,7 @@ class Dispatcher:
             worker.load, ticket.awaited = worker.load - 1, None
             ticket.news.set()
         self._settle(worker)
-        if not self._running_count:
-            self._wake_queue()
+        self._wake_queue()
 
 
 class _Patience:

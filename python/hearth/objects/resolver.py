@@ -65,7 +65,10 @@ class Resolver:
             return uri
         rotation = (self._client or self._shared_nodes(uri, None)).rotation
         node = rotation.current or next(iter(rotation.given), None)
-        return uri if node is None else self._pyro.URI(f"{uri}@{node}")
+        # Pyro looks there first anyway, and on another machine that location would mean another server.
+        if node is None or (node.host in ("localhost", "127.0.0.1", "::1") and node.port == _UNNAMED[1]):
+            return uri
+        return self._pyro.URI(f"{uri}@{node}")
 
     def matches(self, uri: Any, hmac_key: str | bytes | None, terms: Terms) -> list[str]:
         """Returns the URIs of the objects that ``uri`` means. Raises :exc:`Unresolved` or ``NamingError``."""

@@ -49,7 +49,9 @@ class Caller:
 
     def await_request(self) -> bool:
         """Waits without the lock until there is something to read. Returns false after Pyro's timeout."""
-        if self._backlog or self.connection.sock.fileno() < 0:
+        sock = self.connection.sock
+        # A record of TLS may hold a second request.
+        if self._backlog or sock.fileno() < 0 or (hasattr(sock, "pending") and sock.pending()):
             return True
         while not self._poll(1000 * (self.timeout or _WAIT_MAX)):
             if self.timeout:
