@@ -12,9 +12,9 @@ from hearth.objects.selection import Away
 class Farm:
     """Plays the dispatcher, with connections that open at once."""
 
-    def __init__(self, count):
+    def __init__(self, count, host=None):
         self.balancer, self.open, self.opened_count = Balancer(), set(), 0
-        self.update([f"w{number}" for number in range(count)])
+        self.update([f"PYRO:w{number}@{host or number}:1" for number in range(count)])
 
     def update(self, matches):
         self.close(self.balancer.update(matches))
@@ -47,7 +47,7 @@ class Farm:
 def test_each_call_goes_to_a_listed_worker_with_the_lowest_load():
     chance = random.Random(SEED)
     for count in 1, 8, 200:
-        farm, running, names = Farm(0), [], [f"w{number}" for number in range(count)]
+        farm, running, names = Farm(0), [], [f"PYRO:w{number}@{number % 5}:1" for number in range(count)]
         for step in range(3000):
             workers = farm.balancer.workers
             if step % 100 == 0:
@@ -93,3 +93,10 @@ def test_a_burst_leaves_few_connections_at_a_worker():
     for grant in [farm.begin() for _ in range(80)]:
         farm.end(grant)
     assert len(farm.open) == 8
+
+
+def test_many_workers_in_one_daemon_leave_it_threads_for_other_clients():
+    farm = Farm(100, host="alpha")
+    assert len({farm.call() for _ in range(2000)}) == 100 and len(farm.open) == 24 and farm.opened_count < 120
+    farm.close(farm.balancer.trim())
+    assert len(farm.open) == 1

@@ -148,6 +148,26 @@ def test_it_waits_for_a_worker_and_then_raises_what_pyro_would(hearth_ns, worker
     assert workers.start().pid == waiting.result() == pool.pid() and len(waits(caplog)) == 1
 
 
+def test_a_call_that_hangs_at_a_worker_without_a_name_holds_no_other_up(hearth_ns, workers):
+    workers.start()
+    pool = pool_of(workers)
+    occupy(pool, "never")
+    pool._template._hearth.given_limits = pool._template._hearth.given_limits._replace(timeout=0.01)
+    hearth.connect().set_metadata("worker", {"frozen"})
+    assert list(pool) == []
+    pytest.raises(workers.pyro.errors.NamingError, Background(pool.pid).result)
+
+
+def test_a_quiet_pool_gives_a_worker_its_threads_back(hearth_ns, workers):
+    worker = workers.start(environment={"PYRO_THREADPOOL_SIZE": "4"})
+    pool = pool_of(workers)
+    calls, _ = occupy(pool, *"abcd")
+    for file, call in zip("abcd", calls, strict=True):
+        Path(file).touch()
+        call.result()
+    assert workers.proxy(POOL).pid() == worker.pid
+
+
 def test_a_refusal_and_a_denial_are_raised_at_once(hearth_ns, workers, tmp_path):
     workers.start()
     pool = pool_of(workers, timeout=None)
@@ -239,7 +259,7 @@ def test_calls_that_a_stopping_worker_has_not_begun_go_elsewhere(hearth_ns, work
     pool.pid()
     with hung(stopping):
         call = Background(pool.pid)
-        wait_until(lambda: pool._dispatcher._running_count)
+        wait_until(lambda: pool._dispatcher._is_busy())
         other = workers.start("other")
         ask_to_stop(stopping)
     assert call.result() in (stopping.pid, other.pid) and stopping.wait(PATIENCE) == 0

@@ -1,19 +1,21 @@
 """`hearth.serve` stops in order, and keeps all its names under one lease."""
 
 import os
+import socket
 from pathlib import Path
 
 import pytest
 from conftest import start_python
-from faults import PATIENCE, PATIENT, URI, Background, Tap, both_pyros, hung
+from faults import PATIENCE, PATIENT, URI, Background, Tap, both_pyros, hung, single_node
 from processes import ask_to_stop, needs
+from test_handles import GREEN
 from test_object_proxy import NAMED, tls  # noqa: F401
 from test_serve import is_refused
 from test_start_ns import wait_until
 from workers import await_calls, both_servers, jobs, workers_fixture  # noqa: F401
 
 import hearth
-from hearth.common.channel import is_readable
+from hearth.common.channel import GOODBYE, is_readable
 
 
 @pytest.fixture(params=["plain", pytest.param("TLS", marks=pytest.mark.slow)])
@@ -139,6 +141,115 @@ def test_a_standby_that_has_lost_its_term_begins_nothing_and_says_so(workers, st
 
 
 @both_pyros
+def test_a_oneway_call_that_is_slow_to_serialize_goes_elsewhere(hearth_ns, workers):
+    stopping, proxy = workers.start(), connected(workers)
+    workers.start()
+
+    class Slow(list):
+        def __iter__(self):
+            if stopping.poll() is None:
+                ask_to_stop(stopping)
+                stopping.wait(PATIENCE)
+            return iter(["slow"])
+
+    proxy.note(Slow(["slow"]))
+    wait_until(lambda: os.path.exists("notes"))
+
+
+@both_pyros
+def test_a_large_oneway_call_that_crosses_the_goodbye_outlives_its_proxy(hearth_ns, workers):
+    stopping, proxy = workers.start(environment={"PYRO_SERVERTYPE": "multiplex"}), connected(workers)
+    Background(lambda: workers.proxy(NAMED).work("go"))
+    await_calls("go")
+    stop(stopping, proxy)
+    send_blindly(proxy)
+    with proxy:
+        proxy.note("x" * 1_000_000)
+    Path("go").touch()
+    assert stopping.wait(PATIENCE) == 0 and len(Path("notes").read_text()) == 1_000_001
+
+
+STANDBY = """
+import os, time, Pyro5.api, hearth
+
+@Pyro5.api.expose
+class Thing:
+    def work(self):
+        print(flush=True)
+        while not os.path.exists("go"):
+            time.sleep(0.01)
+
+hearth.serve({Thing: "thing"}, standby=True, ttl=600, grace=0.1)
+print("returned", flush=True)
+time.sleep(600)
+"""
+
+
+@pytest.mark.parametrize("pyro", ["Pyro5"])
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_standby_keeps_its_lock_while_a_call_that_was_cut_off_runs(hearth_ns, workers, is_removed):
+    workers.started.append(program := start_python(STANDBY))
+    Background(lambda: workers.proxy("PYRONAME:thing").work())
+    program.stdout.readline()
+    if is_removed:
+        hearth.connect().remove("thing")
+    ask_to_stop(program)
+    assert program.stdout.readline() == "returned\n"
+    with pytest.raises(workers.pyro.errors.NamingError, match="^timed out: "):
+        hearth.elect("thing", URI, timeout=1).start()
+    Path("go").touch()
+    hearth.elect("thing", URI, timeout=PATIENCE).start().close()
+
+
+SIGNALLING = """
+import os, signal, sys, time
+{patch}
+import Pyro5.api, hearth
+Pyro5.config.SERVERTYPE = {kind!r}
+
+@Pyro5.api.expose
+class Thing:
+    def ping(self):
+        os.kill(os.getpid(), signal.SIGTERM)
+        return "answered"
+
+class Daemon(Pyro5.api.Daemon):
+    def validateHandshake(self, connection, data):
+        if data == "signal":
+            os.kill(os.getpid(), signal.SIGTERM)
+
+hearth.serve({{Thing: "thing"}}, daemon=Daemon(), ttl=600)
+"""
+
+
+@needs("SIGTERM")
+@both_servers
+@pytest.mark.parametrize("pyro", ["Pyro5"])
+@pytest.mark.parametrize("patch", ["", *GREEN])
+@pytest.mark.parametrize("moment", ["call", "handshake"])
+def test_the_signal_interrupts_neither_a_call_nor_a_handshake(hearth_ns, workers, kind, patch, moment):
+    workers.started.append(program := start_python(SIGNALLING.format(patch=patch, kind=kind)))
+    proxy = workers.pyro.Proxy(hearth.wait_for("thing", PATIENCE)["uri"])
+    if moment == "call":
+        assert proxy.ping() == "answered"
+    else:
+        proxy._pyroHandshake = "signal"
+        proxy._pyroBind()
+        assert proxy._pyroConnection.recv(1) == GOODBYE
+    assert program.wait(PATIENCE) == 0
+
+
+@both_pyros
+@both_servers
+def test_a_client_that_connects_and_says_nothing_does_not_hold_up_the_stop(workers, start):
+    worker, idle = start(), connected(workers)
+    uri = workers.pyro.URI(idle._hearth.target)
+    with socket.create_connection((uri.host, uri.port)):
+        ask_to_stop(worker)
+        assert worker.wait(PATIENCE) == 0
+
+
+@both_pyros
 def test_pyros_timeout_for_an_idle_client_still_holds(hearth_ns, workers):
     workers.start(environment={"PYRO_COMMTIMEOUT": "1"})
     proxy = workers.proxy(NAMED)
@@ -180,9 +291,13 @@ def test_many_names_share_a_lease_and_cost_two_calls_for_a_renewal(many):
     wait_until(lambda: tap.count(b"renew_lease") >= 5)
     assert not tap.count(b"'get'") and not tap.count(b"'ping'")
 
+    def is_cheap():
+        return tap.count(b"'get'") <= tap.count(b"renew_lease") + 1
+
     ns.register("thing.5", URI)
     ns.remove(regex=r"thing\.1.$")
     wait_until(lambda: ns.count() == 201)
+    wait_until(lambda: tap.requests.clear() or wait_until(lambda: tap.count(b"renew_lease") >= 3) or is_cheap())
     ns.revoke_lease(records[0]["lease"])
     wait_until(lambda: ns.count() == 201)
     ask_to_stop(program)
@@ -211,6 +326,19 @@ def test_all_names_are_registered_although_a_batch_is_lost(hearth_ns, pyro, lost
         try:
             assert program.stderr.readline().startswith("serving ")
             assert getattr(tap, lost) is None and hearth.connect().count() == 201
+        finally:
+            program.kill()
+            program.communicate()
+
+
+@pytest.mark.parametrize("limit", [{"HEARTH_LIMIT_CALLS": "40"}, {"HEARTH_MAX_MESSAGE_SIZE": "2000"}])
+def test_many_names_are_registered_within_the_limits_of_a_node(limit):
+    with single_node(**limit) as node:
+        code = MANY.format(module="Pyro5.api", ns=node.location).replace("range(200)", "range(60)")
+        program = start_python(f"import hearth\n{PATIENT}hearth.leases.claim._BATCH_COUNT_MAX = 1\n{code}")
+        try:
+            assert program.stderr.readline().startswith("serving ")
+            assert hearth.connect(node, timeout=PATIENCE).count() == 61
         finally:
             program.kill()
             program.communicate()

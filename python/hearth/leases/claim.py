@@ -19,6 +19,7 @@ from ..common import exits, platform, threads
 from ..common.connection import BATCH
 from ..common.endpoints import Endpoint
 from ..common.failover import OUTCOME_UNKNOWN, PATIENCE, Denied, Search, log
+from ..common.interruptions import ignoring
 from ..common.rotation import DENIED
 from .handle import Handle
 from .lock_lease import is_lock_lease, new_lock_lease
@@ -35,7 +36,7 @@ PAUSE = 0.2
 CONFLICT = "conflict: "
 #: The batches that register many names at the same time, and the names for which one is worth its connection. A node
 #: syncs each call of a batch to ``Hearth.Registry`` by itself, but those of several connections together.
-_BATCH_COUNT_MAX, _BATCH_LEN_MIN = 4, 16
+_BATCH_COUNT_MAX, _BATCH_LEN_MIN = 4, 8
 #: The names that a message lists at most.
 _LISTED_COUNT_MAX = 8
 
@@ -85,6 +86,8 @@ class Claim:
         self._address: str | None = None
         #: True if the next lease may exist, because a request for it has had no response.
         self._is_in_doubt = False
+        #: The names that other programs had at the latest look.
+        self._overwritten: list[str] = []
         self._changes: Watch | None = None
         tags = tag_list(metadata)
         self._entries = {name: (name, uri_text(uri), tags) for name, uri in uris.items()}
@@ -132,7 +135,7 @@ class Claim:
         moved = None
         for record in records:
             self.has_moved, entry = True, self._entries[record["name"]]
-            moved = entry, self._put([(*entry, self.lease, record["revision"])], timeout)["uri"]
+            moved = entry, self._put([record["name"]], record["revision"], timeout)["uri"]
         if moved is not None:
             (name, sent, _), uri = moved
             log.warning("this machine no longer has the address %s, so %s is now %s", self._address, name, uri)
@@ -174,7 +177,7 @@ class Claim:
             # If the block ends after this test, it sees the lease and revokes it.
             if self.is_closed.is_set():
                 return None
-            return self._put([(*self._entries[name], self.lease, if_revision) for name in names], timeout)
+            return self._put(names, if_revision, timeout)
         except self.errors.NamingError as error:
             if str(error).startswith("refused: too many lease"):
                 self.refusal = str(error)
@@ -193,39 +196,40 @@ class Claim:
                 self.revoke()
         return None
 
-    def _put(self, calls: list[tuple[Any, ...]], timeout: float) -> Record:
-        """Calls ``register`` with each of these arguments, and returns the first record."""
-        if len(calls) == 1:
-            return cast(Record, self._write(self._search(timeout, self.is_closed), "register", *calls[0]))
-        count = min(math.ceil(len(calls) / _BATCH_LEN_MIN), _BATCH_COUNT_MAX)
-        errors: list[Exception] = []
+    def _put(self, names: Sequence[str], if_revision: str | None, timeout: float) -> Record:
+        """Registers names under its lease, and returns the record of the first."""
+        records: dict[str, Record] = {}
 
-        def send(part: int) -> Record:
-            batch: list[Any] = [("register", call, {}) for call in calls[part::count]]
-            return cast(Record, self._write(self._search(timeout, self.is_closed), BATCH, *batch)[0])
+        def send(some: Sequence[str]) -> None:
+            batch: list[Any] = [("register", (*self._entries[name], self.lease, if_revision), {}) for name in some]
+            with ignoring(Exception):
+                records.update(zip(some, self._write(self._search(0, self.is_closed), BATCH, *batch)))
 
-        def send_beside(part: int) -> None:
-            try:
-                send(part)
-            except Exception as error:
-                errors.append(error)
-
-        others = [threads.start(self.name, functools.partial(send_beside, part)) for part in range(1, count)]
-        record = send(0)
-        for thread in others:
-            thread.join()
-        if errors:
-            raise errors[0]
-        return record
+        if count := min(len(names) // _BATCH_LEN_MIN, _BATCH_COUNT_MAX):
+            others = [threads.start(self.name, functools.partial(send, names[it::count])) for it in range(1, count)]
+            send(names[::count])
+            for thread in others:
+                thread.join()
+        # The limits of a node may refuse a batch. A single call also raises the error that a name has caused.
+        for name in names:
+            if name not in records:
+                if records and platform.now() > self._sent_at + self.interval and not self.renew(timeout):
+                    raise self.errors.NamingError("unknown lease: it has expired during the registrations")
+                search = self._search(timeout, self.is_closed)
+                records[name] = self._write(search, "register", *self._entries[name], self.lease, if_revision)
+        return records[names[0]]
 
     def strays(self, timeout: float) -> dict[str, Record | None]:
         """Returns the names that are not under its lease, each with its record unless it is absent."""
-        if self.lease is not None:
-            listed = listed_lease(self.nodes, self._search(timeout, self.is_closed), self.lease)
-            if listed is not None and listed["name_count"] == len(self.names):
-                return {}
-        records = ((name, self.look(timeout, name)) for name in self.names)
-        return {name: it for name, it in records if it is None or self.lease is None or it["lease"] != self.lease}
+        names, search = self.names, self._search(timeout, self.is_closed)
+        listed = None if self.lease is None else listed_lease(self.nodes, search, self.lease)
+        # The count tells that no further name has left the lease.
+        if listed is not None and listed["name_count"] == len(names) - len(self._overwritten):
+            names = self._overwritten
+        records = ((name, self.look(timeout, name)) for name in names)
+        found = {name: it for name, it in records if it is None or self.lease is None or it["lease"] != self.lease}
+        self._overwritten = [name for name, record in found.items() if record is not None]
+        return found
 
     def own_records(self, timeout: float) -> Iterator[Record]:
         """Yields the records of the names that are under its lease."""

@@ -8,10 +8,11 @@ from __future__ import annotations
 import collections
 from typing import Generic, Iterable, TypeVar
 
-from .selection import State
+from .selection import State, location_of
 
-#: The idle connections that are kept to one worker. Each holds one of the 80 threads of Pyro's server.
-_IDLE_COUNT_MAX = 8
+#: The idle connections that are kept to one worker, and to all workers of one daemon. Each holds one of the daemon's
+#: threads, of which Pyro4 has 40 and Pyro5 has 80.
+_IDLE_COUNT_MAX, _DAEMON_IDLE_COUNT_MAX = 8, 24
 #: The connections to one worker that are opened at a time.
 _CONNECTING_COUNT_MAX = 4
 #: The workers without a call that take turns, and keep their connections. The others are the reserve.
@@ -27,10 +28,15 @@ class Worker(Generic[Connection]):
 
     def __init__(self, match: str) -> None:
         self.match = match
+        self.location = location_of(match)
         self.is_listed = True
         #: The calls that have chosen it and have not ended, and the open streams.
         self.load = 0
+        #: Of those, the calls that have a connection.
+        self.running_count = 0
         self.idle: list[Connection] = []
+        #: The length of ``idle`` when it was last filed.
+        self.counted_len = 0
         self.connecting_count = 0
         #: Why its latest connection could not be opened. Calls then choose it only for a connection that it has.
         self.failure: State | None = None
@@ -50,6 +56,8 @@ class Balancer(Generic[Connection]):
             collections.OrderedDict(),
         ]
         self._choice_count = 0
+        #: The idle connections to each daemon that has some.
+        self._idle_counts: dict[str, int] = {}
 
     def update(self, matches: Iterable[str]) -> list[Connection]:
         """Takes the result of a lookup. A new worker gets the next call."""
@@ -83,6 +91,8 @@ class Balancer(Generic[Connection]):
         connection = worker.idle.pop() if worker.idle else None
         if connection is None:
             worker.connecting_count += 1
+        else:
+            worker.running_count += 1
         self.settle(worker)
         return worker, connection
 
@@ -95,18 +105,44 @@ class Balancer(Generic[Connection]):
         if not worker.is_listed:
             if not load and not worker.connecting_count:
                 self.workers.pop(worker.match, None)
-            surplus, worker.idle = idle, []
-        elif idle or (worker.failure is None and worker.connecting_count < _CONNECTING_COUNT_MAX):
-            if len(idle) > _IDLE_COUNT_MAX:
-                surplus.append(idle.pop(0))
-            if not load and len(levels[0]) >= _RESTING_COUNT_MAX:
-                surplus += self._retire(levels[0].popitem(last=True)[0])
+            return self._keep(worker, 0)
+        is_crowded = self._count(worker) > _DAEMON_IDLE_COUNT_MAX
+        if is_crowded or len(idle) > _IDLE_COUNT_MAX:
+            surplus = self._keep(worker, len(idle) - 1)
+        if worker.idle or (worker.failure is None and worker.connecting_count < _CONNECTING_COUNT_MAX):
+            if not load and is_crowded and not worker.idle:
+                load = -1
+            elif not load and len(levels[0]) >= _RESTING_COUNT_MAX:
+                retired, _ = levels[0].popitem(last=True)
+                retired.level, levels[-1][retired] = -1, None
+                surplus += self._keep(retired, 0)
             while load >= len(levels) - 1:
                 levels.insert(-1, collections.OrderedDict())
             worker.level, levels[load][worker] = load, None
         return surplus
 
-    def _retire(self, worker: Worker[Connection]) -> list[Connection]:
-        surplus, worker.idle = worker.idle, []
-        worker.level, self._levels[-1][worker] = -1, None
+    def has_spare_connections(self, worker: Worker[Connection]) -> bool:
+        """Returns true if the daemon of a worker has more than one idle connection."""
+        return self._idle_counts.get(worker.location, 0) > 1
+
+    def trim(self) -> list[Connection]:
+        """Keeps one idle connection to each daemon."""
+        surplus = []
+        for worker in list(self.workers.values()):
+            if worker.idle and self.has_spare_connections(worker):
+                is_last = self._idle_counts[worker.location] == len(worker.idle)
+                surplus += self._keep(worker, int(is_last)) + self.settle(worker)
         return surplus
+
+    def _keep(self, worker: Worker[Connection], count: int) -> list[Connection]:
+        surplus, worker.idle = worker.idle[count:], worker.idle[:count]
+        self._count(worker)
+        return surplus
+
+    def _count(self, worker: Worker[Connection]) -> int:
+        """Returns the number of idle connections to the daemon of a worker, whose own may have changed."""
+        count = self._idle_counts.pop(worker.location, 0) + len(worker.idle) - worker.counted_len
+        worker.counted_len = len(worker.idle)
+        if count:
+            self._idle_counts[worker.location] = count
+        return count

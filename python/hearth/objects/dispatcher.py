@@ -28,6 +28,8 @@ from .selection import Limits, Refused, State, Trying, common_refusal
 _REFRESH_INTERVAL, _WAITING_INTERVAL = 0.5, 0.2
 #: The age in seconds at which a call waits for a new list of workers, and the seconds for which it does at most.
 _LIST_AGE_MAX, _LIST_PATIENCE = 0.9, 0.5
+#: Seconds without a lookup, and so without a call, after which one connection to each daemon is kept.
+_QUIET_TIME = 1.0
 #: Seconds after which the pool stops waiting for one connection of a silent worker.
 _CONNECT_TIMEOUT = 30.0
 #: The workers that have failed, and are tried again after one lookup, at most.
@@ -60,8 +62,6 @@ class Dispatcher:
         self.matches = matches
         #: The calls that no worker can take now, oldest first.
         self._queue: collections.deque[_Ticket] = collections.deque()
-        #: The calls that have a connection.
-        self._running_count = 0
         #: The grants of streams that have ended. A finalizer must not take the lock.
         self._ended_streams: list[Grant] = []
         #: The start and the end of the latest lookup that has ended, and its error.
@@ -71,7 +71,7 @@ class Dispatcher:
         self._lookup: tuple[float, threading.Event] | None = None
         #: The start of the latest attempt at each worker that has failed.
         self._tried_at: dict[str, float] = {}
-        self._is_closed = False
+        self._is_closed = self._will_trim = False
 
     def take(self, began_at: float) -> Grant:
         """Returns a connection for one call, which must then go to :meth:`give_back` or :meth:`lend_to_stream`."""
@@ -82,8 +82,6 @@ class Dispatcher:
         while True:
             with self._lock:
                 grant = self._balancer.choose()
-                if grant is not None and grant[1] is not None:
-                    self._running_count += 1
             if grant is None or grant[1] is None:
                 grant = self._wait(grant, began_at)
             proxy: Any = grant[1]
@@ -94,13 +92,13 @@ class Dispatcher:
     def give_back(self, grant: Grant) -> None:
         """Ends a call."""
         with self._lock:
-            self._running_count -= 1
+            grant[0].running_count -= 1
             self._release(*grant)
 
     def lend_to_stream(self, grant: Grant) -> Callable[[], None]:
         """Ends a call whose stream keeps the connection. Returns the function to call once at the stream's end."""
         with self._lock:
-            self._running_count -= 1
+            grant[0].running_count -= 1
         ended = self._ended_streams
         return lambda: ended.append(grant)
 
@@ -148,13 +146,24 @@ class Dispatcher:
             _close(surplus)
         if self._queue:
             self._serve_queue()
+        if not self._will_trim and self._balancer.has_spare_connections(worker):
+            self._will_trim = threads.in_thread("pool", self._trim_when_quiet) is not None
+
+    def _trim_when_quiet(self) -> None:
+        """Gives the daemons their threads back once no call has begun for a while."""
+        while True:
+            time.sleep(_QUIET_TIME / 2)
+            with self._lock:
+                if self._is_closed or time.monotonic() > self._asked_at + _QUIET_TIME:
+                    _close(self._balancer.trim())
+                    self._will_trim = False
+                    return
 
     def _serve_queue(self) -> None:
         while self._queue and (grant := self._balancer.choose()) is not None:
             self._hand_over(self._queue.popleft(), grant)
 
     def _hand_over(self, ticket: _Ticket, grant: Grant) -> None:
-        self._running_count += grant[1] is not None
         ticket.grant, ticket.awaited = grant, None
         ticket.news.set()
 
@@ -186,7 +195,7 @@ class Dispatcher:
             raise
 
     def _is_lookup_due(self, patience: _Patience) -> bool:
-        if self._running_count:
+        if patience.is_behind_calls:
             return self._asked_at < time.monotonic() - _REFRESH_INTERVAL
         return self._asked_at < max(patience.tries_since, time.monotonic() - _WAITING_INTERVAL)
 
@@ -210,7 +219,7 @@ class Dispatcher:
             worker, proxy = ticket.grant or (ticket.awaited, None)
             ticket.awaited = None
             if worker is not None and proxy is not None:
-                self._running_count -= 1
+                worker.running_count -= 1
                 self._release(worker, proxy)
             elif worker is not None:
                 worker.load -= 1
@@ -220,8 +229,8 @@ class Dispatcher:
     def _judge_wait(self, patience: _Patience) -> None:
         """Raises the error of a call that has waited enough, and logs once what it waits for."""
         now, limits, wanted = time.monotonic(), patience.limits, self._template._pyroUri
-        # A worker that runs a call of this pool lives. Its connection is free for the next call afterwards.
-        if self._running_count:
+        patience.is_behind_calls = self._is_busy()
+        if patience.is_behind_calls:
             patience.tries_since = now
             if not patience.has_logged and now > patience.began_at + (limits.timeout or DEFAULT_TIMEOUT):
                 patience.has_logged = True
@@ -241,6 +250,10 @@ class Dispatcher:
         if has_had_time and not patience.has_logged:
             patience.has_logged = True
             log.info("waiting for %s: %s", wanted, self._findings().summary())
+
+    def _is_busy(self) -> bool:
+        """Returns true if a registered worker runs a call of this pool, after which its connection is free."""
+        return any(worker.running_count and worker.is_listed for worker in self._balancer.workers.values())
 
     def _findings(self) -> Findings:
         failures = ((worker.match, worker.failure) for worker in list(self._balancer.workers.values()))
@@ -307,7 +320,7 @@ class Dispatcher:
 
     def _wake_queue(self) -> None:
         """Lets the calls that search for a worker see whether to give up."""
-        if not self._running_count:
+        if self._queue and not self._is_busy():
             for ticket in self._queue:
                 ticket.news.set()
 
@@ -341,6 +354,7 @@ class Dispatcher:
         if ticket is None or ticket.awaited is not worker:
             worker.idle += [] if proxy is None else [proxy]
         elif proxy is not None:
+            worker.running_count += 1
             self._hand_over(ticket, (worker, proxy))
         else:
             worker.load, ticket.awaited = worker.load - 1, None
@@ -357,6 +371,7 @@ class _Patience:
         #: It does not give up before a lookup, and an attempt at each worker, that have begun since this time.
         self.tries_since = began_at
         self.silent_count = 0
+        self.is_behind_calls = False
         self.has_logged = False
 
 

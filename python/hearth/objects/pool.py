@@ -29,7 +29,8 @@ class Pool:
     has not begun goes to a living worker, no call runs twice, and the errors are Pyro's.
 
     - A new worker gets calls, and one that has lost its tag gets no more, within a second. While no name server
-      answers, the pool goes on with the workers that it knows. An idle pool has no threads, and makes no lookups.
+      answers, the pool goes on with the workers that it knows. After a second without a call, it has no thread and
+      makes no lookups, and it keeps one connection to each daemon.
     - If all workers are busy and take no further connection, calls wait for a free one in order, without a limit.
     - Iterating over it yields a proxy for each registered worker. That of a dead worker fails at once.
     - An iterator that a method returns keeps its connection until it ends. Oneway calls have no order. For batches and

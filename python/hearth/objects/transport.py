@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import functools
 import math
@@ -10,6 +9,7 @@ import os
 import socket
 import struct
 import sys
+import time
 import weakref
 from typing import Any
 
@@ -27,6 +27,8 @@ _LOST_COUNT_MIN = 3
 _BUFFERED_LEN_MIN = 8192
 #: The bytes of a reply that are read at once. That is a whole record of TLS, so none of it stays hidden from ``poll``.
 _READ_LEN = 1 << 14
+#: Seconds for which a look at the connection holds. A worker that stops waits only briefly for late oneway calls.
+_LOOK_AGE_MAX = 0.05
 #: The fields ``retransmits``, ``probes`` and ``last_ack_recv`` of Linux's ``tcp_info``.
 _TCP_INFO = struct.Struct("=2xBB52xI")
 
@@ -66,7 +68,7 @@ class Transport:
     objectId: str | None
 
     def __init__(self, pyro: Family, sock: socket.socket) -> None:
-        self._pid = os.getpid()
+        self._getpid, self._pid = os.getpid, os.getpid()
         self._base = pyro.sockets.SocketConnection
         self._base.__init__(self, sock)
         #: True once it has failed, or the daemon has closed it.
@@ -80,15 +82,17 @@ class Transport:
         self._received = b""
         #: True after a large reply. The next is then not read ahead, because joining its parts would copy it.
         self._was_large = False
+        self._look_due = math.inf
         self._poll = poller_of(sock)
         _transports.add(self)
 
     def is_inherited(self) -> bool:
         """Returns true in a forked child."""
-        return os.getpid() != self._pid
+        return self._getpid() != self._pid
 
     def has_ended(self) -> bool:
         """Returns true if it can take no call. Between calls, there is nothing to read on a sound connection."""
+        self._look_due = time.monotonic() + _LOOK_AGE_MAX
         if self.is_lost or self._received or os.getpid() != self._pid or self.sock.fileno() < 0 or self._poll(0):
             self.is_lost = True
         # After oneway calls nobody waits for a reply, so nothing else notices the loss.
@@ -97,6 +101,9 @@ class Transport:
         return self.is_lost
 
     def send(self, data: bytes) -> None:
+        if time.monotonic() > self._look_due and self.has_ended():
+            self.was_declined = True
+            raise self._errors.ConnectionClosedError("sending: the daemon has closed the connection")
         self._unanswered_len += len(data)
         try:
             if self._unanswered_len <= _BUFFERED_LEN_MIN:
@@ -138,10 +145,13 @@ class Transport:
             self.sock.close()
             return
         # With the goodbye unread, the system would reset the connection, and drop oneway calls that are on their way.
-        if self.is_lost and self._unanswered_len:
-            with contextlib.suppress(OSError, ValueError):
+        if self._unanswered_len:
+            # At the exit, the globals of this module may be gone.
+            try:
                 self.sock.settimeout(0)
-                self.sock.recv(_READ_LEN)
+                self.sock.recv(16)
+            except (OSError, ValueError):
+                pass
         self._base.close(self)
 
     def _send_in_parts(self, rest: memoryview) -> None:

@@ -59,14 +59,21 @@ class Caller:
         return True
 
     def has_request(self) -> bool:
-        """Returns true if something has arrived that Pyro has not read yet."""
-        if self._backlog:
-            return True
+        """Returns true if something has arrived that Pyro has not read yet, also the end of the connection."""
+        return bool(self._backlog) or self._peek() is not None
+
+    def is_sending(self) -> bool:
+        """Returns true if bytes wait in its socket."""
+        return bool(self._peek())
+
+    def _peek(self) -> bytes | None:
         sock = self.connection.sock
-        # eventlet lets no second thread look at a descriptor.
-        with contextlib.suppress(OSError), socket.fromfd(sock.fileno(), sock.family, socket.SOCK_STREAM) as copy:
-            return is_readable(copy)
-        return False
+        try:
+            # eventlet lets no second thread look at a descriptor, and TLS none at its socket.
+            with socket.fromfd(sock.fileno(), sock.family, socket.SOCK_STREAM) as copy:
+                return copy.recv(1, socket.MSG_PEEK | getattr(socket, "MSG_DONTWAIT", 0)) if is_readable(copy) else None
+        except OSError:
+            return None
 
     def unread_count(self) -> int:
         """Returns about how many requests were read ahead, and still wait."""

@@ -67,6 +67,8 @@ class Gate:
         self._lost.set()
         #: The start of the stop.
         self._stopped_at: float | None = None
+        #: True once the stop has closed all connections.
+        self._has_ended = False
         self._callers: dict[Any, Caller] = {}
         #: Also the connections that have ended, whose oneway calls may still run.
         self._connections: weakref.WeakSet[Any] = weakref.WeakSet()
@@ -142,7 +144,8 @@ class Gate:
         has_begun = caller.is_in_call
         # It counts before it looks, so that the end cannot miss it.
         caller.is_in_call = True
-        if not caller.lost.is_set() and (has_begun or not self._stopped_at or self._is_work_under_way(caller)):
+        is_over = self._has_ended or caller.lost.is_set()
+        if not is_over and (has_begun or not self._stopped_at or self._is_work_under_way(caller)):
             return
         caller.is_in_call = has_begun
         caller.say_goodbye()
@@ -204,6 +207,7 @@ class Gate:
             time.sleep(_TICK)
             return
         callers = [caller for caller in list(self._callers.values()) if not caller.is_broken]
+        callers = [caller for caller in callers if caller.connection.sock.fileno() >= 0]
         for caller in (ready := [caller for caller in callers if caller.has_request()]):
             # A signal may have come between the handshake and Pyro's note of the connection.
             with contextlib.suppress(KeyError):
@@ -220,12 +224,15 @@ class Gate:
             "waiting call": sum(caller.unread_count() for caller in callers),
             "open stream": sum(map(self._stream_count, callers)),
         }
-        return ", ".join(f"{count} {kind}{'s' * (count > 1)}" for kind, count in counts.items() if count)
+        parts = [f"{count} {kind}{'s' * (count > 1)}" for kind, count in counts.items() if count]
+        if sending_count := sum(caller.is_sending() for caller in callers):
+            parts.append(f"the unread calls of {sending_count} client{'s' * (sending_count > 1)}")
+        return ", ".join(parts)
 
     def close(self) -> None:
-        """Ends the term, and closes all connections. A client whose call has not begun is told so."""
+        """Closes all connections, after a lost term or the stop. A client whose call has not begun is told so."""
         self._is_open.clear()
-        self._lost.set()
+        self._has_ended = self._stopped_at is not None
         end = time.monotonic() + _LINGER
         for caller in list(self._callers.values()):
             # A thread that is reading a request says the goodbye itself.
@@ -236,14 +243,14 @@ class Gate:
                     caller.lock.release()
             shut_down(caller.connection.sock)
 
+    def is_in_use(self) -> bool:
+        """Returns true while a call is running."""
+        callers = list(self._callers.values())
+        return any(caller.is_in_call and not caller.is_broken for caller in callers) or self._oneway_count() > 0
+
     def await_calls(self, goes_on: Callable[[], bool]) -> None:
         """Waits until no call is running, or until ``goes_on`` returns false."""
-
-        def is_in_use() -> bool:
-            callers = list(self._callers.values())
-            return any(caller.is_in_call and not caller.is_broken for caller in callers) or self._oneway_count() > 0
-
-        while is_in_use() and goes_on():
+        while self.is_in_use() and goes_on():
             time.sleep(_TICK)
 
     def _oneway_count(self) -> int:

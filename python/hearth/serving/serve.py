@@ -82,8 +82,7 @@ def serve(
     nodes, stop, thread = nodes_of(ns, daemon), Stop(grace), threading.get_ident()
     pyro = nodes.pyro if daemon is None else Family(str(family_name_of(daemon)))
     client, timeout = Client(nodes), math.inf if standby else nodes.timeout
-    kind = pyro.config.SERVERTYPE if daemon is None else type(daemon.transportServer).__name__
-    with stop.handling_signals("multiplex" in kind.lower()), contextlib.ExitStack() as running:
+    with stop.handling_signals(), contextlib.ExitStack() as running:
         while True:
             found, place = (None, {}) if daemon is not None else _place(nodes, host, timeout)
             # After a change of address, the new registrations replace the old ones without a gap.
@@ -99,8 +98,12 @@ def serve(
                     station.announce(listing(list(named)))
             stop.is_in_call = functools.partial(station.gate.is_handling, thread)
             stop.refuse, stop.withdraw = station.gate.stop, station.withdraw
-            if station.run(lambda: not stop.is_requested):
-                return
+            try:
+                stop.is_looping = True
+                if station.run(lambda: not stop.is_requested):
+                    return
+            finally:
+                stop.is_looping = False
             log.warning("this machine no longer has the address %s", found)
             timeout = math.inf
 

@@ -89,8 +89,8 @@ class Station:
                         self.gate.close()
                         if not self._is_closed.is_set():
                             log.warning("lost %s: closed all connections, and standing by", term.name)
-                            # The end of the block lets the next holder start.
-                            self.gate.await_calls(term._has_lease)
+                        # The end of the block lets the next holder start.
+                        self.gate.await_calls(term._has_lease)
             except Exception as error:
                 self._error = error
 
@@ -117,26 +117,35 @@ class Station:
         self.gate.stop()
         threads.drop_interrupted_waits()
         self._is_closed.set()
+
+        def goes_on() -> bool:
+            return time.monotonic() < deadline()
+
         with contextlib.ExitStack() as steps:
             # Pyro pauses for a moment when it closes a daemon, in which the names can go.
             steps.callback(self._await_withdrawal)
             steps.callback(self.daemon.close)
-            steps.callback(self._resign)
+            steps.callback(self._resign, goes_on)
             steps.callback(self.gate.close)
             self.withdraw()
             # Only on Linux does a shutdown suffice. Pyro needs an open Unix socket to find and remove its file.
             if self._listener.family in (socket.AF_INET, socket.AF_INET6):
                 with self._lock:
                     self._listener.close()
-            self.gate.drain(lambda: time.monotonic() < deadline())
+            self.gate.drain(goes_on)
 
     def _await_withdrawal(self) -> None:
         if self._withdrawal is not None:
             self._withdrawal.join()
 
-    def _resign(self) -> None:
-        election = self._election
-        if self._standby is not None and election is not None:
+    def _resign(self, goes_on: Callable[[], bool]) -> None:
+        if self._standby is None:
+            return
+        self.gate.await_calls(goes_on)
+        # A call that was cut off runs on in its thread. The lock lasts until that call or the process ends.
+        if self.gate.is_in_use():
+            threads.in_thread("serve", lambda: self._resign(lambda: True))
+        elif (election := self._election) is not None:
             # Its own thread gives up a name that it holds.
             if hasattr(election, "lost"):
                 election.lost.set()

@@ -18,6 +18,8 @@ from ..common.failover import log
 _EXIT_TIMEOUT = 3.0
 #: Seconds between two looks at the thread of `serve` during a stop.
 _TICK = 0.05
+#: The looks after which a loop that neither ends nor runs a call is interrupted. A client may stall its handshake.
+_IDLE_TICK_COUNT = 10
 
 #: The handlers that this module has replaced, and the socket that gets the numbers of signals.
 _replaced: dict[int, Any] = {}
@@ -29,34 +31,43 @@ _masks: dict[int, Any] = {}
 class Stop:
     """The request to stop. Signals that the program handles or ignores stay its own, and so do all in another thread.
 
-    With the multiplex server, calls run in the main thread. A signal then waits for the running call, up to ``grace``.
+    An exception could hit a call, or Pyro between two steps of a request. So while the request loop runs, the first
+    signal raises none. A thread wakes the loop, and interrupts a call of the multiplex server only after ``grace``.
     """
 
     def __init__(self, grace: float) -> None:
         self.is_requested = False
         #: The time at which work is cut off, once a signal has come.
         self.deadline = math.inf
+        #: True while the request loop runs.
+        self.is_looping = False
         #: Returns true while the thread of ``serve`` is in a call.
         self.is_in_call: Callable[[], bool] = lambda: False
         #: Keeps further calls from beginning. The handler calls it.
         self.refuse: Callable[[], None] = lambda: None
-        #: Removes the names and sends the callers elsewhere, while a call goes on.
+        #: Removes the names, sends the callers elsewhere, and on Linux wakes the loop.
         self.withdraw: Callable[[], None] = lambda: None
         self._grace = grace
+        self._is_watched = False
+        #: True if the next signal is the watcher's, for a loop that has not woken.
+        self._is_nudged = False
 
     def _handle(self, _number: int, _frame: object) -> None:
+        if self._is_nudged:
+            self._is_nudged = False
+            if self.is_looping and not self.is_in_call():
+                raise KeyboardInterrupt
+            return
         now, is_first, self.is_requested = time.monotonic(), not self.is_requested, True
         self.deadline = min(self.deadline, now + self._grace if is_first else now)
         self.refuse()
-        if not (self.is_in_call() and now < self.deadline):
+        if not (is_first and ((self.is_looping and self._is_watched) or self.is_in_call())):
             raise KeyboardInterrupt
 
     @contextlib.contextmanager
-    def handling_signals(self, runs_calls: bool) -> Iterator[None]:
-        """Ends the block at a signal, without an exception. ``runs_calls`` is true for the multiplex server."""
-        defaults: dict[int, object] = {signal.SIGTERM: signal.SIG_DFL}
-        if runs_calls:
-            defaults[signal.SIGINT] = signal.default_int_handler
+    def handling_signals(self) -> Iterator[None]:
+        """Ends the block at a signal, without an exception."""
+        defaults = {signal.SIGTERM: signal.SIG_DFL, signal.SIGINT: signal.default_int_handler}
         with contextlib.suppress(KeyboardInterrupt), contextlib.ExitStack() as stack:
             # Only the main thread may do this.
             with contextlib.suppress(ValueError):
@@ -64,8 +75,7 @@ class Stop:
                     if signal.getsignal(number) == default:
                         _replaced[number] = signal.signal(number, self._handle)
                         stack.callback(_restore, number)
-                if runs_calls:
-                    stack.enter_context(self._watching())
+                stack.enter_context(self._watching())
             yield
 
     @contextlib.contextmanager
@@ -80,6 +90,7 @@ class Stop:
                 yield
                 return
             _wakeup.append(writer)
+            self._is_watched = True
             watcher, pid = threads.start("serve", lambda: self._watch(reader)), os.getpid()
             try:
                 yield
@@ -108,25 +119,34 @@ class Stop:
         if not number:
             return
         self.deadline = min(self.deadline, time.monotonic() + self._grace)
-        if is_stuck():
+        if self.is_looping:
             threads.start("serve", self.withdraw)
         # The thread of `serve` may also begin a call later, such as that for an item of a stream.
-        second = None
-        while second != 0 and not (is_stuck() and (second or time.monotonic() >= self.deadline)):
+        second, idle_count = None, 0
+        while not (is_stuck() and (second or time.monotonic() >= self.deadline + _TICK)):
             second = next_signal(_TICK)
-        if second == 0:
-            return
-        self.deadline = -math.inf
-        if second is None and os.name == "posix":
-            os.kill(os.getpid(), number)
-        elif second is None:
-            # Unlike `_thread.interrupt_main`, this also ends `time.sleep`. On Windows, `os.kill` ends the process.
-            signal.raise_signal(number)
+            idle_count = idle_count + 1 if self.is_looping and self.is_requested and not self.is_in_call() else 0
+            if idle_count == _IDLE_TICK_COUNT and second is None:
+                self._is_nudged = True
+                _raise(number)
+                second = None if next_signal(_EXIT_TIMEOUT) != 0 else 0
+            if second == 0:
+                return
+        if second is None:
+            _raise(number)
         while last := next_signal(_EXIT_TIMEOUT):
             pass
         if last is None and is_stuck() and signal.SIGTERM in (number, second):
             log.warning("exiting after SIGTERM: a call has not returned in time, and cannot be interrupted")
             os._exit(128 + signal.SIGTERM)
+
+
+def _raise(number: int) -> None:
+    if os.name == "posix":
+        os.kill(os.getpid(), number)
+    else:
+        # Unlike `_thread.interrupt_main`, this also ends `time.sleep`. On Windows, `os.kill` ends the process.
+        signal.raise_signal(number)
 
 
 def _restore(number: int) -> None:
