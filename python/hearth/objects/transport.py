@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import functools
 import math
@@ -68,7 +69,7 @@ class Transport:
     objectId: str | None
 
     def __init__(self, pyro: Family, sock: socket.socket) -> None:
-        self._getpid, self._pid = os.getpid, os.getpid()
+        self._pid = os.getpid()
         self._base = pyro.sockets.SocketConnection
         self._base.__init__(self, sock)
         #: True once it has failed, or the daemon has closed it.
@@ -88,7 +89,7 @@ class Transport:
 
     def is_inherited(self) -> bool:
         """Returns true in a forked child."""
-        return self._getpid() != self._pid
+        return os.getpid() != self._pid
 
     def has_ended(self) -> bool:
         """Returns true if it can take no call. Between calls, there is nothing to read on a sound connection."""
@@ -146,13 +147,17 @@ class Transport:
             return
         # With the goodbye unread, the system would reset the connection, and drop oneway calls that are on their way.
         if self._unanswered_len:
-            # At the exit, the globals of this module may be gone.
-            try:
+            with contextlib.suppress(OSError, ValueError):
                 self.sock.settimeout(0)
-                self.sock.recv(16)
-            except (OSError, ValueError):
-                pass
+                self.sock.recv(_READ_LEN)
         self._base.close(self)
+
+    def __del__(self) -> None:
+        try:
+            self.close()
+        # At the exit, the globals of the modules may be gone.
+        except Exception:
+            self.sock.close()
 
     def _send_in_parts(self, rest: memoryview) -> None:
         timeout = self.sock.gettimeout()
