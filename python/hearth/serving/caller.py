@@ -13,7 +13,7 @@ from ..common.channel import GOODBYE, is_readable, poller_of, shut_down
 
 #: Seconds that the goodbye may wait for a client that does not read.
 _SEND_TIMEOUT = 0.1
-#: The seconds and bytes for which it reads ahead at most.
+#: The seconds in which reading ahead may wait for more, and the bytes that it takes at most.
 _READ_AHEAD_TIME_MAX, _READ_AHEAD_LEN_MAX = 0.25, 1 << 26
 #: After this many bytes, more may be waiting at the client, and get these seconds to arrive.
 _BURST_LEN, _BURST_GAP = 1 << 14, 0.02
@@ -87,8 +87,9 @@ class Caller:
         sock, end = self.connection.sock, time.monotonic() + _READ_AHEAD_TIME_MAX
         self.connection.recv = self._receive
         with contextlib.suppress(OSError), self._waiting(_BURST_GAP):
-            while len(self._backlog) < _READ_AHEAD_LEN_MAX and time.monotonic() < end:
-                chunk = is_readable(sock, _BURST_GAP * (len(self._backlog) > _BURST_LEN)) and sock.recv(_CHUNK_LEN)
+            while len(self._backlog) < _READ_AHEAD_LEN_MAX:
+                expects_more = len(self._backlog) > _BURST_LEN and time.monotonic() < end
+                chunk = is_readable(sock, _BURST_GAP * expects_more) and sock.recv(_CHUNK_LEN)
                 if not chunk:
                     return
                 self._backlog += chunk

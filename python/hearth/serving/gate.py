@@ -186,15 +186,10 @@ class Gate:
         return is_needed
 
     def drain(self, goes_on: Callable[[], bool]) -> None:
-        """Stops, and closes once the work under way is done, or ``goes_on`` is false. Call it in the loop's thread."""
+        """Stops, and returns once the work under way is done, or ``goes_on`` is false. Call it in the loop's thread."""
         self.stop()
-        try:
-            while not self._lost.is_set() and self._has_work() and goes_on():
-                self._run_requests()
-        finally:
-            if not self._lost.is_set() and (unfinished := self._unfinished()):
-                log.warning("the stop cuts off %s; to give such work more time, pass grace= to serve", unfinished)
-            self.close()
+        while not self._lost.is_set() and self._has_work() and goes_on():
+            self._run_requests()
 
     def _has_work(self) -> bool:
         is_needed = self.dismiss_callers()
@@ -231,6 +226,8 @@ class Gate:
 
     def close(self) -> None:
         """Closes all connections, after a lost term or the stop. A client whose call has not begun is told so."""
+        if not self._lost.is_set() and (unfinished := self._unfinished()):
+            log.warning("the stop cuts off %s; to give such work more time, pass grace= to serve", unfinished)
         self._is_open.clear()
         self._has_ended = self._stopped_at is not None
         end = time.monotonic() + _LINGER
