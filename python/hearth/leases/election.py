@@ -51,7 +51,7 @@ class Election(Holder, Term):
     def __init__(
         self, name: str, uri: URI, metadata: Tags | None, ttl: float, ns: NameServer, timeout: float | None
     ) -> None:
-        super().__init__({name: uri}, metadata, ttl, ns)
+        super().__init__(name, uri, metadata, ttl, ns)
         self._timeout = timeout
 
     def _take(self, claim: Claim) -> Record:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import abc
 import weakref
-from typing import Mapping
 
 from ..client.addresses import warn_if_unusable
 from ..client.client import NameServer, nodes_of
@@ -16,14 +15,16 @@ from .handle import Handle
 
 
 class Holder(Handle):
-    """A handle of names under a lease. Only ``serve`` gives it more than one."""
+    """A handle of names under a lease."""
 
     #: The advice for a URI that other machines cannot use.
     _cure = "use hearth.serve, or set PYRO_HOST={}"
 
-    def __init__(self, uris: Mapping[str, URI], metadata: Tags | None, ttl: float, ns: NameServer) -> None:
-        Handle.__init__(self, next(iter(uris)))
-        self._arguments = (ns, uris, metadata, ttl)
+    def __init__(self, name: str, uri: URI, metadata: Tags | None, ttl: float, ns: NameServer) -> None:
+        Handle.__init__(self, name)
+        self._arguments = (ns, metadata, ttl)
+        #: Each name with its URI. Only ``serve`` adds more.
+        self._uris = {name: uri}
         self._claim: Claim | None = None
 
     @abc.abstractmethod
@@ -34,7 +35,7 @@ class Holder(Handle):
         return nodes_of(ns, uri)
 
     def _open(self) -> None:
-        ns, uris, metadata, ttl = self._arguments
+        (ns, metadata, ttl), uris = self._arguments, self._uris
         claim = self._claim = Claim(self._nodes(ns, uris[self.name]), uris, metadata, ttl, self._is_closed)
         claims[claim] = weakref.ref(self)
         try:

@@ -71,7 +71,7 @@ def publish(name: str, uri: URI, metadata: Tags | None = None, ttl: float = 10, 
     the wrong type, and Pyro's ``PyroError`` for an invalid URI. It raises ``CommunicationError`` if it reaches no node,
     and a ``NamingError`` that starts with ``denied: `` if the access rules forbid the name.
     """
-    return Publication({name: uri}, metadata, ttl, ns)
+    return Publication(name, uri, metadata, ttl, ns)
 
 
 def _replace_earlier(earlier: list[Claim], later: Claim) -> Iterator[Claim]:

@@ -94,7 +94,7 @@ def serve(
                 if standby:
                     station.stand_by(functools.partial(_stand_by, *named.popitem(), ttl, client, tags))
                 else:
-                    station.publish(_advising(Publication(named, tags, ttl, client)) if named else None)
+                    station.publish(_publication(named, tags, ttl, client) if named else None)
                     station.announce(listing(list(named)))
             stop.is_in_call = functools.partial(station.gate.is_handling, thread)
             stop.refuse, stop.withdraw = station.gate.stop, station.withdraw
@@ -123,6 +123,13 @@ def _names(objects: Mapping[Any, str | None], unique: bool, standby: bool) -> li
 def _advising(handle: Holder) -> Holder:
     handle._cure = "pass host={0!r}, or create a daemon with host='0.0.0.0', nathost={0!r}, natport=0"
     return handle
+
+
+def _publication(uris: Mapping[str, Any], tags: Tags | None, ttl: float, client: Client) -> Publication:
+    name = next(iter(uris))
+    publication = Publication(name, uris[name], tags, ttl, client)
+    publication._uris.update(uris)
+    return _advising(publication)
 
 
 def _stand_by(name: str, uri: Any, ttl: float, client: Client, tags: Tags | None) -> Election:
