@@ -148,10 +148,11 @@ CLAIMS = {
         a data directory | {NOTICE_TIMEOUT@PORT_TIMEOUT}; up to {STOP_TIMEOUT@PORT_TIMEOUT}
         the HTTP port | {DRAIN_TIMEOUT@PORT_TIMEOUT}
         a Unix socket | {PORT_TIMEOUT}
-        After {_HEAD_START} the proxy…last for {_SILENCE_AGE_MAX}…at least {_ANSWER_TIME_MIN}
+        After {HEAD_START@ANSWER_TIME} the proxy…last for {_SILENCE_AGE_MAX}…at least {ANSWER_TIME@HEAD_START}
         waits up to {_EXIT_DELAY_MAX} for it
         After {_LOSS_MAX@_LOST_COUNT_MIN} without a packet
     """,
+    "docs/internals/performance.md": "at most {_RESTING_COUNT_MAX} workers…one call in {_RESERVE_PERIOD}",
     "node/README.md": """
         slow calls | {LINE_COUNT_MAX@CAUSE_COUNT}
         values in a request…| {VALUE_COUNT_MAX}
