@@ -19,6 +19,8 @@ _CONNECTING_COUNT_MAX = 4
 _RESTING_COUNT_MAX = 128
 #: One of this many calls goes to the reserve, so that all workers get calls in the end.
 _RESERVE_PERIOD = 128
+#: The index of the reserve among the levels.
+_RESERVE = -1
 
 Connection = TypeVar("Connection")
 
@@ -40,7 +42,7 @@ class Worker(Generic[Connection]):
         self.connecting_count = 0
         #: Why its latest connection could not be opened. Calls then choose it only for a connection that it has.
         self.failure: State | None = None
-        #: The load under which it is filed, -1 in the reserve, and ``None`` if no call can choose it.
+        #: The load under which it is filed, or ``_RESERVE``, or ``None`` if no call can choose it.
         self.level: int | None = None
 
 
@@ -80,8 +82,9 @@ class Balancer(Generic[Connection]):
         levels = self._levels
         self._choice_count += 1
         level = levels[0]
-        if levels[-1] and not (level and self._choice_count % _RESERVE_PERIOD):
-            level = levels[-1]
+        is_reserves_turn = self._choice_count % _RESERVE_PERIOD == 0
+        if levels[_RESERVE] and (is_reserves_turn or not level):
+            level = levels[_RESERVE]
         elif not level:
             level = next(filter(None, levels), level)
             if not level:
@@ -110,15 +113,16 @@ class Balancer(Generic[Connection]):
         if is_crowded or len(idle) > _IDLE_COUNT_MAX:
             surplus = self._keep(worker, len(idle) - 1)
         if worker.idle or (worker.failure is None and worker.connecting_count < _CONNECTING_COUNT_MAX):
+            level = load
             if not load and is_crowded and not worker.idle:
-                load = -1
+                level = _RESERVE
             elif not load and len(levels[0]) >= _RESTING_COUNT_MAX:
                 retired, _ = levels[0].popitem(last=True)
-                retired.level, levels[-1][retired] = -1, None
+                retired.level, levels[_RESERVE][retired] = _RESERVE, None
                 surplus += self._keep(retired, 0)
-            while load >= len(levels) - 1:
-                levels.insert(-1, collections.OrderedDict())
-            worker.level, levels[load][worker] = load, None
+            while level >= len(levels) - 1:
+                levels.insert(_RESERVE, collections.OrderedDict())
+            worker.level, levels[level][worker] = level, None
         return surplus
 
     def has_spare_connections(self, worker: Worker[Connection]) -> bool:

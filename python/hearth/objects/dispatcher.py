@@ -223,7 +223,9 @@ class Dispatcher:
                 self._release(worker, proxy)
             elif worker is not None:
                 worker.load -= 1
-                worker.connecting_count -= ticket.grant is not None
+                # With a grant, it has not begun to open the connection that was counted for it.
+                if ticket.grant is not None:
+                    worker.connecting_count -= 1
                 self._settle(worker)
 
     def _judge_wait(self, patience: _Patience) -> None:
@@ -352,7 +354,8 @@ class Dispatcher:
         if failure is not None:
             self._tried_at[worker.match] = began_at
         if ticket is None or ticket.awaited is not worker:
-            worker.idle += [] if proxy is None else [proxy]
+            if proxy is not None:
+                worker.idle.append(proxy)
         elif proxy is not None:
             worker.running_count += 1
             self._hand_over(ticket, (worker, proxy))

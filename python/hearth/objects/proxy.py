@@ -111,7 +111,7 @@ class Proxy(_PyroProxy, metaclass=abc.ABCMeta):  # type: ignore[misc]
         resolver = Resolver(pyro, ns)
         self.__dict__["_hearth"] = Link(pyro, resolver, limits)
         super().__init__(parsed)
-        _drop_lock(self)
+        _drop_lock_and_owner(self)
         if resolver.hmac_key and pyro.name == "Pyro4":
             self._pyroHmacKey = resolver.hmac_key
 
@@ -209,7 +209,7 @@ class Proxy(_PyroProxy, metaclass=abc.ABCMeta):  # type: ignore[misc]
         if "_hearth" not in vars(self):
             self.__dict__["_hearth"] = Link(pyro_of(self), Resolver(pyro_of(self), None), None)
         super().__setstate__(state)
-        _drop_lock(self)
+        _drop_lock_and_owner(self)
         for name, value in self.__dict__.pop("_hearth_unpickled", {}).items():
             setattr(self, name, value)
 
@@ -233,8 +233,8 @@ class Proxy(_PyroProxy, metaclass=abc.ABCMeta):  # type: ignore[misc]
 add_inherited_methods(Proxy)
 
 
-def _drop_lock(proxy: Any) -> None:
-    """The turns take the place of Pyro4's lock too, which another thread may hold at a fork."""
+def _drop_lock_and_owner(proxy: Any) -> None:
+    """The turns replace Pyro5's owner, and Pyro4's lock, which another thread may hold at a fork."""
     if family_name_of(proxy) == "Pyro4":
         vars(proxy)["_Proxy__pyroConnLock"] = _NO_LOCK
     disown(proxy)

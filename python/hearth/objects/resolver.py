@@ -19,7 +19,7 @@ from ..common.pyro import Family, family_name_of
 _SHARED_COUNT_MAX = 32
 #: Seconds within which a connection of a shared client closes if its packets vanish.
 _LOSS_TIMEOUT = 10.0
-#: Pyro"s ``NS_HOST`` and ``NS_PORT`` if the user names no name server.
+#: Pyro's ``NS_HOST`` and ``NS_PORT`` if the user names no name server.
 _UNNAMED = ("localhost", 9090)
 
 _shared: dict[Hashable, Nodes] = {}

@@ -89,7 +89,9 @@ class Caller:
         with contextlib.suppress(OSError), self._waiting(_BURST_GAP):
             while len(self._backlog) < _READ_AHEAD_LEN_MAX:
                 expects_more = len(self._backlog) > _BURST_LEN and time.monotonic() < end
-                chunk = is_readable(sock, _BURST_GAP * expects_more) and sock.recv(_CHUNK_LEN)
+                if not is_readable(sock, _BURST_GAP if expects_more else 0):
+                    return
+                chunk = sock.recv(_CHUNK_LEN)
                 if not chunk:
                     return
                 self._backlog += chunk

@@ -203,7 +203,8 @@ class Gate:
             return
         callers = [caller for caller in list(self._callers.values()) if not caller.is_broken]
         callers = [caller for caller in callers if caller.connection.sock.fileno() >= 0]
-        for caller in (ready := [caller for caller in callers if caller.has_request()]):
+        ready = [caller for caller in callers if caller.has_request()]
+        for caller in ready:
             # A signal may have come between the handshake and Pyro's note of the connection.
             with contextlib.suppress(KeyError):
                 self._daemon.events([caller.connection])
