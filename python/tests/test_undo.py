@@ -261,8 +261,9 @@ def test_the_history_has_times_also_in_a_pipe():
         assert all(re.fullmatch(TIME, it.pop("changed_at")) for it in timed) and timed == registry.history("a")
         lines = nsctl(node, "history", "a").stdout.splitlines()
         assert [it.split()[1:] for it in lines[1:3]] == [[it["revision"], it["event"], URI] for it in timed]
-        # The manual of 0.8.0 shows this option.
-        assert nsctl(node, "history", "--times", "a").stdout.splitlines() == lines
+        # The manual of 0.8.0 shows this option. Until the node has sampled a change's time, two readings can differ.
+        with_option = nsctl(node, "history", "--times", "a").stdout.splitlines()
+        assert [re.sub(TIME, "<time>", it) for it in with_option] == [re.sub(TIME, "<time>", it) for it in lines]
         assert re.match(TIME, lines[1]) and re.match(TIME, lines[2])
         assert f"nsctl undo {timed[0]['revision']}" in lines[3]
 
