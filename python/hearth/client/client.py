@@ -377,9 +377,14 @@ def listed_lease(nodes: Nodes, search: Search, lease: str) -> dict[str, Any] | N
     return None
 
 
+def has_uri_type(value: object) -> bool:
+    """Returns true for a string, and for a URI of either Pyro."""
+    return isinstance(value, str) or (family_name_of(value) is not None and hasattr(type(value), "location"))
+
+
 def uri_text(uri: object) -> str:
     """Returns a URI as a string, which either Pyro can send."""
-    if not (isinstance(uri, str) or (family_name_of(uri) and hasattr(type(uri), "location"))):
+    if not has_uri_type(uri):
         raise TypeError(f"invalid uri {uri!r}: expected a URI or a string, such as the result of daemon.register()")
     return str(uri)
 

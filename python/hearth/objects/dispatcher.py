@@ -243,8 +243,7 @@ class Dispatcher:
         has_tried = has_asked and not any(
             it.connecting_count or self._tried_at.get(it.match, now) < patience.tries_since for it in workers
         )
-        is_denied = self._lookup_error is not None and not isinstance(self._lookup_error, Unresolved)
-        if has_tried and (is_denied or common_refusal(self.matches, self._findings().states)):
+        if has_tried and (self._is_denied() or common_refusal(self.matches, self._findings().states)):
             raise self._error(limits)
         has_had_time = has_tried or (has_asked and now > patience.tries_since + limits.answer_time)
         if has_had_time and now >= patience.began_at + limits.timeout:
@@ -252,6 +251,10 @@ class Dispatcher:
         if has_had_time and not patience.has_logged:
             patience.has_logged = True
             log.info("waiting for %s: %s", wanted, self._findings().summary())
+
+    def _is_denied(self) -> bool:
+        """Returns true if the latest lookup has failed in a way that another try would not mend."""
+        return self._lookup_error is not None and not isinstance(self._lookup_error, Unresolved)
 
     def _is_busy(self) -> bool:
         """Returns true if a registered worker runs a call of this pool, after which its connection is free."""
@@ -265,7 +268,7 @@ class Dispatcher:
 
     def _error(self, limits: Limits) -> Any:
         # Several threads may raise it.
-        if self._lookup_error is not None and not isinstance(self._lookup_error, Unresolved):
+        if self._is_denied():
             return copy.copy(self._lookup_error)
         return copy.copy(self._findings().error(self._link.pyro, "Pool", limits.timeout))
 

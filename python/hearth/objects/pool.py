@@ -9,7 +9,7 @@ import os
 import time
 from typing import Any, Callable, Iterator, TypeVar
 
-from ..client.client import NameServer
+from ..client.client import NameServer, has_uri_type
 from ..client.records import URI
 from .dispatcher import Dispatcher, proxy_for
 from .link import DEFAULT_TIMEOUT, keep_from_children, may_resend
@@ -50,8 +50,11 @@ class Pool:
     _dispatcher: Dispatcher
 
     def __init__(self, uri: URI, *, ns: NameServer = None, timeout: float | None = DEFAULT_TIMEOUT) -> None:
-        if not str(uri).upper().startswith("PYROMETA:") or not str(uri).partition(":")[2].partition("@")[0].strip(","):
-            raise (ValueError if isinstance(uri, str) or hasattr(type(uri), "location") else TypeError)(
+        protocol, _, rest = str(uri).partition(":")
+        tags, _, _ = rest.partition("@")
+        if protocol.upper() != "PYROMETA" or not tags.strip(","):
+            kind = ValueError if has_uri_type(uri) else TypeError
+            raise kind(
                 f"invalid uri {str(uri)!r}: a pool needs the tags of its workers, as in PYROMETA:TAG,TAG;"
                 " for one object, use hearth.Proxy"
             )

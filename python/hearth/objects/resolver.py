@@ -8,12 +8,12 @@ import threading
 import time
 from typing import Any, Hashable, Mapping, NamedTuple
 
-from ..client.client import Client, NameServer, nodes_of
+from ..client.client import Client, NameServer, has_uri_type, nodes_of
 from ..client.nodes import NAME_SERVER, Nodes, sharing_key
 from ..common.connection import THROTTLED
 from ..common.endpoints import Endpoint, parse_endpoints
 from ..common.failover import TRY_ELSEWHERE, Denied, NodeFailure, Search
-from ..common.pyro import Family, family_name_of
+from ..common.pyro import Family
 
 #: The shared clients that a process keeps at most. The oldest gives way.
 _SHARED_COUNT_MAX = 32
@@ -124,7 +124,7 @@ def _unpickled(
 
 def parsed_uri(pyro: Family, uri: object, ns: NameServer) -> Any:
     """Returns the URI that a program has given, or raises the error for it."""
-    if not (isinstance(uri, str) or (family_name_of(uri) and hasattr(type(uri), "location"))):
+    if not has_uri_type(uri):
         raise TypeError(f"invalid uri {uri!r}: expected a string or a URI of Pyro")
     try:
         parsed = pyro.URI(uri) if isinstance(uri, str) else uri
