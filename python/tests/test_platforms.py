@@ -24,6 +24,12 @@ for module, names in {
 }.items():
     for name in names.split():
         delattr(module, name)
+
+def pair_as_on_windows():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return socket.create_connection(listener.getsockname()), listener.accept()[0]
+
+socket.socketpair = pair_as_on_windows
 """
 
 

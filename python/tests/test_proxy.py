@@ -41,6 +41,7 @@ from hearth.common.pyro import Family
 from hearth.forwarder import frames
 from hearth.forwarder.listener import _listen
 from hearth.forwarder.relay import Relay
+from hearth.forwarder.session import Session
 from hearth.forwarder.upstream import Upstream
 from hearth.links import main
 
@@ -176,7 +177,7 @@ def test_the_end_of_a_tls_handshake_is_acknowledged_at_once(monkeypatch: pytest.
     with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as client:
         accepted = listener.accept()[0]
         upstream = Upstream([Endpoint(*listener.getsockname())], PATIENCE, learn=False, own=set())
-        threading.Thread(target=Relay(accepted, upstream, 0).run, daemon=True).start()
+        threading.Thread(target=Relay(Session(accepted), upstream, 0).run, args=[lambda: False], daemon=True).start()
         client.sendall(record)
         with listener.accept()[0] as node:
             assert node.recv(len(record), socket.MSG_WAITALL) == record
@@ -327,3 +328,44 @@ def test_port_0_finds_a_port_that_is_free_at_all_addresses(monkeypatch):
         conflicts += [OSError(errno.EADDRINUSE, "in use")] * 100
         with pytest.raises(OSError, match="the port is in use"):
             _listen(0, stack)
+
+
+def test_usual_calls_need_no_thread(hearth_ns: hearth.Server) -> None:
+    script = "import hearth.links, hearth.forwarder.loop as it, logging\nlend = it.Loop._lend_thread\n"
+    script += "it.Loop._lend_thread = lambda *given: (logging.warning('a thread'), lend(*given))\n"
+    script += "it._WAIT_MAX = 1000\nhearth.links.main()"
+    with proxy_for(hearth_ns.location, command=[sys.executable, "-c", script]) as proxy:
+        for number in range(5):
+            with stock_proxy("Pyro5", proxy.location) as ns:
+                ns.register(f"name{number}", URI)
+                assert str(ns.lookup(f"name{number}")) == URI
+                with pytest.raises(errors("Pyro5").NamingError, match="unknown name"):
+                    ns.lookup("absent")
+    # The first handshake has to find a node, and the first call goes there.
+    assert proxy.log.count("a thread") == 1
+
+
+@pytest.mark.parametrize("held", [b"'ping'", b"'register'"])
+def test_a_thread_takes_a_slow_write_over_without_sending_it_again(hearth_ns: hearth.Server, held: bytes) -> None:
+    with Tap(hearth_ns) as tap, proxy_for(tap.location) as proxy:
+
+        def write() -> object:
+            with stock_proxy("Pyro4", proxy.location) as ns:
+                ns.count()
+                tap.hold = held
+                ns.register("slow", URI, safe=True)
+                return ns.count()
+
+        caller = Background(write)
+        # The thread checks the silent node on a further connection, or tries it anew.
+        wait_until(lambda: tap.count(b"'ping'") > 1)
+        tap.released.set()
+        assert (caller.result(), tap.count(b"'register'")) == (2, 1)
+
+
+def test_messages_of_any_length_pass_in_turn(hearth_ns: hearth.Server) -> None:
+    with proxy_for(hearth_ns.location) as proxy, stock_proxy("Pyro5", proxy.location) as ns:
+        for length in [10, 65_000, 65_400, 66_000, 10, 900_000, 10]:
+            uri = f"PYRO:{'o' * length}@h:1"
+            ns.register("long", uri)
+            assert str(ns.lookup("long")) == uri

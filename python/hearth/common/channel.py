@@ -66,11 +66,16 @@ def open_socket(endpoint: Endpoint, patience: float, timeout: float) -> socket.s
     if not endpoint.address:
         raise OSError("the host name does not resolve")
     sock = socket.create_connection((endpoint.address, endpoint.port), patience)
+    set_options(sock, timeout)
+    return sock
+
+
+def set_options(sock: socket.socket, timeout: float) -> None:
+    """Makes a connection to a node send at once, and close within ``timeout`` if its packets vanish."""
     half = max(int(min(0.7 * timeout, _LOSS_MAX) / 2), 1)
     _try_option(sock, socket.TCP_NODELAY, 1)
     keep_alive(sock, idle=half, lost=half)
     limit_retransmissions(sock, 2 * half)
-    return sock
 
 
 def keep_alive(sock: socket.socket, idle: int, lost: int) -> None:

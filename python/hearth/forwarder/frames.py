@@ -74,6 +74,17 @@ class Header(NamedTuple):
             start, kind, serializer, flags, sequence, payload_len, annotations_len = fields[:7]
         return cls(start, kind, flags, sequence, serializer, annotations_len, payload_len)
 
+    @classmethod
+    def at_start_of(cls, data: bytes) -> Header | None:
+        """Returns ``None`` unless ``data`` begins with a whole header."""
+        layout = _HEADERS.get(data[:START_LEN])
+        return cls.parse(data[: layout.size]) if layout and len(data) >= layout.size else None
+
+    @property
+    def frame_len(self) -> int:
+        """The bytes of the whole message."""
+        return _HEADERS[self.start].size + self.annotations_len + self.payload_len
+
     def encode(self) -> bytes:
         """Returns the bytes of the header, without a correlation id."""
         if self.start == _PYRO4:
@@ -88,6 +99,11 @@ class Frame(NamedTuple):
 
     header: Header
     data: bytes
+
+    @property
+    def is_error(self) -> bool:
+        """True for a response with an exception."""
+        return bool(self.header.flags & _EXCEPTION)
 
     @property
     def is_oneway(self) -> bool:
@@ -127,7 +143,7 @@ class Frame(NamedTuple):
 
     def declining(self, starts: tuple[str, ...] = TRY_ELSEWHERE) -> str | None:
         """Returns the start of the error, if this response says that the node did nothing and another may serve."""
-        if not self.header.flags & _EXCEPTION:
+        if not self.is_error:
             return None
         # Only the first prefix is the node's. A later one may be part of a name.
         _, _, rest = self._head().partition(b"NamingError")
@@ -151,7 +167,7 @@ class Frame(NamedTuple):
 
     def result(self) -> Any:
         """Returns the value of this response to :meth:`call`. Raises :exc:`ValueError` if it is an error."""
-        if self.header.flags & _EXCEPTION or self.header.kind != RESULT:
+        if self.is_error or self.header.kind != RESULT:
             raise ValueError(self._head())
         payload = self.data[self._payload_start() :]
         return ast.literal_eval((zlib.decompress(payload) if self.header.flags & _COMPRESSED else payload).decode())
@@ -159,7 +175,7 @@ class Frame(NamedTuple):
     @property
     def refuses_check(self) -> bool:
         """True for an error by which a node says that it lacks a call, or that the client may not make it."""
-        return bool(self.header.flags & _EXCEPTION) and not re.search(rb"too many ", self._head())
+        return self.is_error and not re.search(rb"too many ", self._head())
 
     def ping(self) -> Frame:
         """Returns a ping with the body of this handshake, for which the client's signature holds."""
@@ -181,7 +197,7 @@ class Frame(NamedTuple):
 
         A response that is signed, compressed, or neither serpent nor json stays as it is.
         """
-        if self._is_signed() or self.header.flags & _COMPRESSED or not _OWN_LOOKUP.search(request._head()):
+        if not _OWN_LOOKUP.search(request._head()) or self._is_signed() or self.header.flags & _COMPRESSED:
             return self
         payload = _OWN_ADDRESS.sub(rb'\1"localhost",%d' % port, self.data[self._payload_start() :])
         return self._with(RESULT, self.header.flags & _EXCEPTION, payload)

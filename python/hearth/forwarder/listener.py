@@ -5,19 +5,14 @@ from __future__ import annotations
 import contextlib
 import errno
 import logging
-import math
 import os
 import signal
 import socket
-import threading
-import time
 
 from ..client.addresses import is_taken
-from ..common.channel import readable
 from ..common.endpoints import Endpoint, parse_endpoints
-from ..common.failover import log
 from ..common.threads import in_thread
-from .relay import Relay
+from .loop import Loop
 from .upstream import Upstream
 
 #: The port at which Pyro looks for a name server.
@@ -30,8 +25,6 @@ _CLIENT_COUNT_MAX = 1000
 _FILES_PER_CLIENT = 3
 _SPARE_FILE_COUNT = 16
 _FREE_PORT_RETRY_COUNT = 15
-#: Seconds between two lines about refused clients.
-_WARNING_INTERVAL = 10.0
 
 
 def run(endpoints: str, port: int = PORT, timeout: float = TIMEOUT, learn: bool = True) -> None:
@@ -120,36 +113,4 @@ def _client_count_max() -> int:
 
 
 def _serve(listeners: list[socket.socket], upstream: Upstream, port: int) -> None:
-    count_max, warned_at = _client_count_max(), -math.inf
-    places = threading.Semaphore(count_max)
-
-    def serve(client: socket.socket) -> None:
-        try:
-            Relay(client, upstream, port).run()
-        finally:
-            places.release()
-
-    def admit(listener: socket.socket) -> None:
-        client, _ = listener.accept()
-        if not places.acquire(blocking=False):
-            client.close()
-            raise ConnectionRefusedError(f"{count_max} are connected, which is the limit; release unused Pyro proxies")
-        try:
-            threading.Thread(target=serve, args=[client], daemon=True).start()
-        except RuntimeError:
-            places.release()
-            client.close()
-            raise
-
-    while True:
-        # Windows notices Ctrl-C only between two waits.
-        for listener in readable(listeners, 0.5):
-            try:
-                admit(listener)
-            except (BlockingIOError, ConnectionAbortedError):
-                pass
-            except (OSError, RuntimeError) as error:
-                if time.monotonic() - warned_at > _WARNING_INTERVAL:
-                    warned_at = time.monotonic()
-                    log.warning("cannot accept further clients: %s", error)
-                time.sleep(0.01)
+    Loop(upstream, port, _client_count_max()).run(listeners)

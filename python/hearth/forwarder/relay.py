@@ -5,14 +5,16 @@ from __future__ import annotations
 import contextlib
 import functools
 import socket
+import time
 from typing import Callable, Iterator
 
-from ..common.channel import Channel, readable
+from ..common.channel import readable
 from ..common.endpoints import Endpoint
 from ..common.failover import OUTCOME_UNKNOWN, PATIENCE, Declined, Denied, NodeFailure, Search, log, refusal
-from ..common.rotation import DENIED, MAJORITY_CHECKS
+from ..common.rotation import MAJORITY_CHECKS
 from . import frames
 from .frames import Frame
+from .session import Link, Sent, Session
 from .upstream import SMALL_LEN_MAX, Disconnect, Upstream, as_node_failure
 
 #: Seconds that a client may take for its handshake, and may stall within a message.
@@ -25,18 +27,13 @@ _TLS_HANDSHAKE = b"\x16\x03"
 
 
 class Relay:
-    """Serves one client, which has connected to ``port``."""
+    """Serves one client in a thread, from wherever :mod:`.shortcut` has left it. It has connected to ``port``."""
 
-    def __init__(self, client: socket.socket, upstream: Upstream, port: int) -> None:
-        client.settimeout(_CLIENT_TIMEOUT)
-        with contextlib.suppress(OSError):
-            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._client = Channel(client)
+    def __init__(self, session: Session, upstream: Upstream, port: int) -> None:
+        self._session = session
+        self._client = session.client
         self._upstream = upstream
         self._port = port
-        #: The node that has the client's handshake, and the connection to it.
-        self._endpoint: Endpoint | None = None
-        self._node: Channel | None = None
         #: The memory of the current request and its response.
         self._room = contextlib.ExitStack()
         #: False during a oneway call, which is passed on even if its client has gone.
@@ -45,42 +42,53 @@ class Relay:
         #: because on another connection it could overtake that call.
         self._follows_oneway = False
 
-    def run(self) -> None:
-        """Returns when the client has gone, or has been disconnected."""
+    def run(self, may_return: Callable[[], bool]) -> bool:
+        """Returns true between two requests, if ``may_return`` agrees. Returns false when the session must close."""
         try:
-            start = self._client.receive(frames.START_LEN)
-            if start.startswith(_TLS_HANDSHAKE):
-                self._pass_tls(start)
+            self._client.socket.settimeout(_CLIENT_TIMEOUT)
+            self._client.flush()
+            if self._session.handshake is None:
+                self._begin()
             else:
-                self._follow_frames(start)
+                self._handshake = self._session.handshake
+            while self._client.unread or self._follows_oneway or not may_return():
+                self._serve_request()
         except Disconnect as reason:
             if str(reason):
                 log.warning("closed the connection of a client: %s", reason)
+            return False
         except OSError:
             # The client has gone, or stalls.
-            pass
+            return False
         finally:
             self._room.close()
-            self._leave_node()
-            self._client.socket.close()
+        self._session.waits_since = None
+        return True
 
-    def _follow_frames(self, start: bytes) -> None:
-        self._handshake = self._read_request(start, SMALL_LEN_MAX)
+    def _begin(self) -> None:
+        start = self._client.receive(frames.START_LEN)
+        if start.startswith(_TLS_HANDSHAKE):
+            self._pass_tls(start)
+            raise Disconnect
+        self._handshake = self._session.handshake = self._read_request(start, SMALL_LEN_MAX)
         if self._handshake.header.kind != frames.CONNECT:
             raise Disconnect("its first message is no handshake")
-        response = self._respond(self._handshake, self._join)
-        while response is None or response.header.kind != frames.CONNECT_FAIL:
-            if response is not None:
-                self._client.send(response.data)
-            # An idle client holds no memory.
-            request = response = None
-            self._room.close()
-            while not readable([self._client.socket], _CLIENT_TIMEOUT):
-                pass
-            request = self._read_request(self._client.receive(frames.START_LEN), _REQUEST_LEN_MAX)
-            attempt = self._read if request.is_repeatable else self._send_once
-            response = self._respond(request, functools.partial(attempt, request))
-        self._client.send(response.data)
+        self._send(self._respond(self._handshake, self._join))
+
+    def _serve_request(self) -> None:
+        # An idle client holds no memory.
+        self._room.close()
+        while not self._client.unread and not readable([self._client.socket], _CLIENT_TIMEOUT):
+            pass
+        request = self._read_request(self._client.receive(frames.START_LEN), _REQUEST_LEN_MAX)
+        attempt = self._read if request.is_repeatable else self._send_once
+        self._send(self._respond(request, functools.partial(attempt, request)))
+
+    def _send(self, response: Frame | None) -> None:
+        if response is not None:
+            self._client.send(response.data)
+            if response.header.kind == frames.CONNECT_FAIL:
+                raise Disconnect
 
     def _read_request(self, start: bytes, len_max: int) -> Frame:
         try:
@@ -90,7 +98,7 @@ class Relay:
 
     def _respond(self, request: Frame, attempt: Callable[[Search, Endpoint], Frame | None]) -> Frame | None:
         """Returns the response of the first node that serves, or else an error."""
-        search = Search(self._upstream.rotation, self._upstream.timeout, first=self._endpoint)
+        search = Search(self._upstream.rotation, self._upstream.timeout, first=self._session.endpoint)
         if request.is_urgent and not self._follows_oneway:
             # Sooner than Hearth's own client gives up the proxy.
             search.hurried().patience /= 2
@@ -111,8 +119,7 @@ class Relay:
             else:
                 # A node without a quorum accepts handshakes, too.
                 if request is not self._handshake and endpoint not in search.failures:
-                    self._upstream.note(endpoint, None)
-                    self._upstream.rotation.served(endpoint)
+                    self._upstream.served(endpoint)
                 return response
         if search.denial():
             return self._denial
@@ -138,11 +145,14 @@ class Relay:
 
     def _join(self, search: Search, endpoint: Endpoint) -> Frame:
         """Sends the client's handshake on a new connection, which later requests use, and returns the response."""
-        self._leave_node()
-        self._node, self._endpoint = self._upstream.connect(endpoint, search.patience), endpoint
-        return self._greet(self._node)
+        session = self._session
+        if session.node is None or session.sent is None:
+            self._leave_node()
+            session.node, session.endpoint = self._upstream.connect(endpoint, search.patience), endpoint
+        session.node.socket.settimeout(search.patience)
+        return self._greet(session.node)
 
-    def _greet(self, node: Channel) -> Frame:
+    def _greet(self, node: Link) -> Frame:
         try:
             response = self._exchange(node, self._handshake)
         except NodeFailure as failure:
@@ -154,13 +164,15 @@ class Relay:
             raise refusal(response.data.decode("latin-1"))("it refuses a handshake; its log says why")
         return response
 
-    def _joined(self, search: Search, endpoint: Endpoint) -> Channel:
+    def _joined(self, search: Search, endpoint: Endpoint) -> Link:
+        session = self._session
         # An idle connection is readable only if the node has closed it.
-        if self._node is None or self._endpoint != endpoint or readable([self._node.socket], 0):
+        is_closed = session.node is None or (session.sent is None and readable([session.node.socket], 0))
+        if is_closed or session.endpoint != endpoint:
             self._join(search, endpoint)
-        assert self._node is not None
-        self._node.socket.settimeout(search.patience)
-        return self._node
+        assert session.node is not None
+        session.node.socket.settimeout(search.patience)
+        return session.node
 
     def _read(self, request: Frame, search: Search, endpoint: Endpoint) -> Frame:
         node = self._joined(search, endpoint)
@@ -174,7 +186,7 @@ class Relay:
         if self._follows_oneway:
             with self._checking(node, search, endpoint, search.grace):
                 self._check_on(node, endpoint)
-        elif not reads_stream:
+        elif not reads_stream and self._session.sent is not Sent.REQUEST:
             # A node that passes just before the write rarely leaves its outcome unknown.
             self._check_on(node, endpoint)
         try:
@@ -186,7 +198,7 @@ class Relay:
             start = "cannot answer: " if reads_stream else OUTCOME_UNKNOWN
             return self._error(request, f"{start}{endpoint} failed during the call ({failure})")
 
-    def _call(self, node: Channel, request: Frame, search: Search, endpoint: Endpoint, grace: float) -> Frame | None:
+    def _call(self, node: Link, request: Frame, search: Search, endpoint: Endpoint, grace: float) -> Frame | None:
         """Exchanges a request, and waits for as long as the node passes checks."""
         with self._checking(node, search, endpoint, grace):
             if request.is_oneway:
@@ -196,19 +208,19 @@ class Relay:
                 return None
             response = self._exchange(node, request)
         self._follows_oneway = False
-        declining = response.declining()
-        if declining is not None:
-            self._refusal = response
-            raise Declined(declining.rstrip(": "))
-        if response.declining((DENIED,)) and self._upstream.rotation.is_learned(endpoint):
+        failure = self._upstream.failure_in(response, endpoint)
+        if failure is None:
+            return response
+        if isinstance(failure, Denied):
             self._denial = response
-            raise Denied("it denies this call, and was not among the given nodes")
-        return response
+        else:
+            self._refusal = response
+        raise failure
 
     @contextlib.contextmanager
-    def _checking(self, node: Channel, search: Search, endpoint: Endpoint, grace: float) -> Iterator[None]:
+    def _checking(self, node: Link, search: Search, endpoint: Endpoint, grace: float) -> Iterator[None]:
         """Checks the node on a second connection whenever it is silent within the block."""
-        second: list[Channel] = []
+        second: list[Link] = []
 
         def check() -> None:
             try:
@@ -233,46 +245,49 @@ class Relay:
             if second:
                 second.pop().socket.close()
 
-    def _check_on(self, node: Channel, endpoint: Endpoint) -> None:
+    def _check_on(self, node: Link, endpoint: Endpoint) -> None:
         """Tests a node for what the current request needs, as far as the proxy can write a call for this client."""
-        rotation, last = self._upstream.rotation, len(MAJORITY_CHECKS) - 1
-        if not self._handshake.takes_calls(rotation.run is not None):
-            self._exchange(node, self._handshake.ping())
-            return
-        for level in range(rotation.check_levels.get(endpoint, 0) if self._needs_majority else last, last + 1):
-            response = self._exchange(node, self._handshake.call(*MAJORITY_CHECKS[level]))
+        upstream, last = self._upstream, len(MAJORITY_CHECKS) - 1
+        for level in range(upstream.check_level(endpoint) if self._needs_majority else last, last + 1):
+            response = self._exchange(node, upstream.check(self._handshake, level))
             declining = response.declining()
             if declining is not None:
                 raise NodeFailure(declining.rstrip(": "))
             if level == last or not response.refuses_check:
                 return
-            rotation.check_levels[endpoint] = level + 1
+            upstream.rotation.check_levels[endpoint] = level + 1
 
-    def _exchange(self, node: Channel, request: Frame) -> Frame:
+    def _exchange(self, node: Link, request: Frame) -> Frame:
+        session, silence = self._session, 0.0
         with as_node_failure():
-            node.send(request.data)
+            if session.sent is None:
+                node.send(request.data)
+            else:
+                session.sent, silence = None, time.monotonic() - (session.waits_since or 0)
+                node.flush()
             watched = [node.socket, self._client.socket] if self._client_waits else [node.socket]
-            while True:
-                ready = readable(watched, node.socket.gettimeout() or PATIENCE)
+            while not node.unread:
+                ready = readable(watched, max((node.socket.gettimeout() or PATIENCE) - silence, 0))
                 if node.socket in ready:
-                    return self._upstream.read_frame(node, node.receive(frames.START_LEN), self._room)
+                    break
                 if ready:
                     self._expect_client()
                     watched.pop()
                 else:
+                    silence = 0
                     node.on_silence()
+            return self._upstream.read_frame(node, node.receive(frames.START_LEN), self._room)
 
     def _expect_client(self) -> None:
         """Tells a readable client that has gone, and whose wait must end, from one that has sent its next request."""
         with contextlib.suppress(OSError):
-            if self._client.socket.recv(1, socket.MSG_PEEK):
+            if self._client.unread or self._client.socket.recv(1, socket.MSG_PEEK):
                 return
         raise Disconnect
 
     def _leave_node(self) -> None:
-        if self._node is not None:
-            self._node.socket.close()
-        self._node = self._endpoint = None
+        self._session.leave_node()
+        self._session.endpoint = None
         self._follows_oneway = False
 
     def _pass_tls(self, start: bytes) -> None:
@@ -281,7 +296,7 @@ class Relay:
         search = Search(self._upstream.rotation, self._upstream.timeout)
         for endpoint in search:
             try:
-                node = self._node = self._upstream.connect(endpoint, search.patience)
+                node = self._session.node = self._upstream.connect(endpoint, search.patience)
                 with as_node_failure():
                     node.send(record)
                     first = node.receive(1)
@@ -290,10 +305,10 @@ class Relay:
                 self._failed(search, endpoint, failure)
         else:
             raise Disconnect(f"no node responds to TLS: {search.reasons()}")
-        self._upstream.note(endpoint, None)
-        self._upstream.rotation.served(endpoint)
+        self._upstream.served(endpoint)
         self._client.send(first)
         node.socket.settimeout(_CLIENT_TIMEOUT)
+        node.send(self._client.receive(len(self._client.unread)))
         others = {node.socket: self._client, self._client.socket: node}
         while True:
             for source in readable(list(others), _CLIENT_TIMEOUT):

@@ -8,10 +8,11 @@ from typing import Any, Iterator
 
 from ..common.channel import Channel, open_socket
 from ..common.endpoints import Endpoint
-from ..common.failover import NodeFailure, log
-from ..common.rotation import Rotation
+from ..common.failover import Declined, Denied, NodeFailure, log
+from ..common.rotation import DENIED, MAJORITY_CHECKS, Rotation
 from . import frames
 from .frames import Frame, Header
+from .session import Link
 
 #: Bytes of all messages above the small size that the proxy holds at once.
 _HELD_LEN_MAX, SMALL_LEN_MAX = 512 << 20, 64 << 10
@@ -58,17 +59,44 @@ class Upstream:
                 self._failing.remove(endpoint)
                 log.info("%s responds again", endpoint)
 
-    def connect(self, endpoint: Endpoint, patience: float) -> Channel:
+    def served(self, endpoint: Endpoint) -> None:
+        """Records that a node has served a call."""
+        if self._failing:
+            self.note(endpoint, None)
+        self.rotation.served(endpoint)
+
+    def failure_in(self, response: Frame, endpoint: Endpoint) -> NodeFailure | None:
+        """Returns the failure if a response says that the node did nothing, and that another may serve."""
+        if not response.is_error:
+            return None
+        declining = response.declining()
+        if declining is not None:
+            return Declined(declining.rstrip(": "))
+        if response.declining((DENIED,)) and self.rotation.is_learned(endpoint):
+            return Denied("it denies this call, and was not among the given nodes")
+        return None
+
+    def check_level(self, endpoint: Endpoint) -> int:
+        """Returns the position in :data:`MAJORITY_CHECKS` of the first call that the node has not refused."""
+        return self.rotation.check_levels.get(endpoint, 0)
+
+    def check(self, handshake: Frame, level: int) -> Frame:
+        """Returns the request that tests a node, or a ping if the proxy cannot write a call for this client."""
+        if not handshake.takes_calls(self.rotation.run is not None):
+            return handshake.ping()
+        return handshake.call(*MAJORITY_CHECKS[level])
+
+    def connect(self, endpoint: Endpoint, patience: float) -> Link:
         """Connects to a node. A learned one must first tell its cluster."""
         if self.rotation.is_learned(endpoint):
             self.rotation.verify(lambda target, method: self._ask(endpoint, target, method, patience=patience))
         return self._open(endpoint, patience)
 
-    def _open(self, endpoint: Endpoint, patience: float) -> Channel:
+    def _open(self, endpoint: Endpoint, patience: float) -> Link:
         if (endpoint.address, endpoint.port) in self._own:
             raise NodeFailure("that is the proxy's own address")
         with as_node_failure():
-            return Channel(open_socket(endpoint, patience, self.timeout))
+            return Link(open_socket(endpoint, patience, self.timeout))
 
     def greet(self) -> None:
         """Warns of each given endpoint that takes no connection, and learns the members before any client comes."""
