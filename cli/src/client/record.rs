@@ -26,6 +26,8 @@ pub struct NameQuery {
     pub health: Option<NameHealth>,
     /// True for only the names that another machine has registered with a loopback address.
     pub is_loopback: bool,
+    /// True if the page's `total` may be a lower bound, which makes a page of a large selection much cheaper.
+    pub skips_total: bool,
 }
 
 /// The result of the health checks of a name.

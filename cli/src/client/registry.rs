@@ -104,6 +104,9 @@ impl<'c> Registry<'c> {
         if query.is_loopback {
             conditions.push(("loopback".into(), Value::Bool(true)));
         }
+        if query.skips_total {
+            conditions.push(("total".into(), Value::Bool(false)));
+        }
         let arguments = vec![
             ("query", Value::Dict(conditions)),
             ("after", after.map_or(Value::None, text)),

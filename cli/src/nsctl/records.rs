@@ -20,20 +20,45 @@ pub(crate) async fn find(
     server: &mut NameServer,
     query: &NameQuery,
 ) -> Result<Records, ClientError> {
+    let mut records = Records::new();
+    let keep = |record: Record| records.insert(record.name.clone(), record).and(None);
+    walk(server, query, PAGE_LEN, keep).await?;
+    Ok(records)
+}
+
+/// Returns the first record that `query` selects and that `is_wanted`.
+pub(crate) async fn first(
+    server: &mut NameServer,
+    query: &NameQuery,
+    is_wanted: impl Fn(&Record) -> bool,
+) -> Result<Option<Record>, ClientError> {
+    walk(server, query, 1, |record| Some(record).filter(&is_wanted)).await
+}
+
+/// Passes the selected records to `visit` until it returns one. The first page has `page_len` records, and the next ones more.
+async fn walk(
+    server: &mut NameServer,
+    query: &NameQuery,
+    mut page_len: u32,
+    mut visit: impl FnMut(Record) -> Option<Record>,
+) -> Result<Option<Record>, ClientError> {
+    let query = NameQuery {
+        skips_total: true,
+        ..query.clone()
+    };
     let mut registry = Registry::on(server.connection().await?);
-    let (mut records, mut after) = (Records::new(), None::<String>);
-    let mut patience = Patience::new();
+    let (mut after, mut patience) = (None::<String>, Patience::new());
     loop {
-        let page = match registry.find(query, after.as_deref(), PAGE_LEN).await {
+        let page = match registry.find(&query, after.as_deref(), page_len).await {
             Err(error) if patience.wait_if_busy(&error).await => continue,
             page => page?,
         };
-        patience = Patience::new();
-        records.extend(page.names.into_iter().map(|it| (it.name.clone(), it)));
-        after = page.next;
-        if after.is_none() {
-            return Ok(records);
+        let found = page.names.into_iter().find_map(&mut visit);
+        if found.is_some() || page.next.is_none() {
+            return Ok(found);
         }
+        (after, patience) = (page.next, Patience::new());
+        page_len = PAGE_LEN.min(10 * page_len);
     }
 }
 

@@ -261,8 +261,8 @@ impl Waiting<'_> {
             tags_all: tags.iter().cloned().collect(),
             ..NameQuery::default()
         };
-        let mut matches = records::find(server, &query).await?.into_values();
-        let first = matches.find(|record| record.health != NameHealth::Unhealthy);
+        let is_alive = |record: &Record| record.health != NameHealth::Unhealthy;
+        let first = records::first(server, &query, is_alive).await?;
         Ok(first.map(|record| self.outcome_of(record, server)))
     }
 
