@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hearth_cli::wire::NamingErrorKind;
+use hearth_cli::wire::{NamingErrorKind, Value};
 use hearth_cli::{
     Address, BatchCall, ClientError, ConnectOptions, Connection, Filter, IfTaken, Listing,
     NAME_SERVER, NameServer, Registry, Removal,
@@ -270,14 +270,19 @@ impl Client {
 
     /// Registers names in one message, and records an operation for each. Returns the number of unknown
     /// outcomes.
-    pub async fn register_all(&mut self, entries: Vec<(String, Entry)>) -> usize {
+    pub async fn register_all(&mut self, entries: Vec<(String, Entry)>, safe: bool) -> usize {
         let call = self.recorder.now();
         let calls = entries.iter().map(|(name, entry)| BatchCall {
             method: "register".into(),
-            args: vec![name.as_str().into(), expanded(&entry.uri).as_str().into()],
+            args: vec![
+                name.as_str().into(),
+                expanded(&entry.uri).as_str().into(),
+                Value::Bool(safe),
+            ],
             kwargs: Vec::new(),
         });
         let calls = calls.collect();
+        let registration = |name, entry| Action::Register { name, entry, safe };
         let told = match self.connected().await {
             Ok(server) => {
                 let told = async { server.connection().await?.batch(NAME_SERVER, calls).await };
@@ -309,6 +314,9 @@ impl Client {
                 (Some(Err(exception)), _) => judge_refusal(&action, exception.text()),
                 // Any of the registrations may have taken effect.
                 (None, Some(error)) => Outcome::Unknown(error.clone()),
+                (None, None) if unknown > 0 => {
+                    Outcome::Unknown("the outcome of a call before it is unknown".into())
+                }
                 (None, None) => Outcome::Failed("a call before it was refused".into()),
             };
             unknown += usize::from(matches!(outcome, Outcome::Unknown(_)));
@@ -434,14 +442,6 @@ fn entries(listing: Listing) -> Answer {
         })
         .collect();
     Answer::Entries(entries)
-}
-
-fn registration(name: String, entry: Entry) -> Action {
-    Action::Register {
-        name,
-        entry,
-        safe: false,
-    }
 }
 
 /// The prefix of URIs that stand for long ones.

@@ -335,7 +335,7 @@ def test_all_names_are_registered_although_a_batch_is_lost(hearth_ns, pyro, lost
 def test_many_names_are_registered_within_the_limits_of_a_node(limit):
     with single_node(**limit) as node:
         code = MANY.format(module="Pyro5.api", ns=node.location).replace("range(200)", "range(60)")
-        program = start_python(f"import hearth\n{PATIENT}hearth.leases.claim._BATCH_COUNT_MAX = 1\n{code}")
+        program = start_python(f"import hearth\n{PATIENT}{code}")
         try:
             assert program.stderr.readline().startswith("serving ")
             assert hearth.connect(node, timeout=PATIENCE).count() == 61

@@ -374,6 +374,19 @@ pub(crate) fn command_len(command: &Command) -> usize {
         Command::RemoveListed { names, prefix, .. } => {
             texts_len(names) + text_len(prefix) + REVISION_LEN_MAX
         }
+        Command::Chain { .. } => 5,
+        Command::RemovePacked {
+            prefixes,
+            sets,
+            prefix,
+            ..
+        } => {
+            let sets_len: usize = sets
+                .iter()
+                .map(|it| INTEGER_LEN_MAX + it.as_bytes().len())
+                .sum();
+            texts_len(prefixes) + INTEGER_LEN_MAX + sets_len + text_len(prefix) + REVISION_LEN_MAX
+        }
         Command::RegisterOwn {
             name,
             uri,

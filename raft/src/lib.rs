@@ -44,7 +44,7 @@ pub use config::{
 pub use environment::Environment;
 pub use error::{AskMemberError, ReadError, StartError, WriteError};
 pub use membership::VOTER_COUNT_MAX;
-pub use replica::{FailedWriteCounts, Replica, ReplicaMetrics, Status};
+pub use replica::{Applied, FailedWriteCounts, Replica, ReplicaMetrics, Status};
 #[cfg(fuzzing)]
 pub use rpc::handshake::fuzz::handshake_with;
 pub use rpc::server::peer_connection_count_max;
@@ -59,3 +59,4 @@ pub use store::inspect;
 pub use store::saved_state::{SavedAbout, SavedState};
 pub use types::{ID_MAX as NODE_ID_MAX, PEER_ADDR_LEN_MAX};
 pub use write::limits::COMMAND_LEN_MAX;
+pub use write::needs_chain;

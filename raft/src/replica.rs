@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use hearth_storage::{Command, Reply, StoreError};
 
 pub use self::metrics::{FailedWriteCounts, ReplicaMetrics};
+pub use self::writes::Applied;
 
 use self::metrics::FailedWrites;
 use self::own_runtime::OwnRuntime;
@@ -213,24 +214,13 @@ impl Replica {
         deadline: Instant,
     ) -> (Vec<Placed>, Option<WriteError>) {
         let services = &self.shared.services;
-        if let Err(reason) = services.check_writes() {
-            return (Vec::new(), Some(not_proposed(reason)));
-        }
         let mut claim = services.disk.claim();
-        let refused = commands.iter().enumerate().find_map(|(index, command)| {
-            let refused = services.disk.admits_within(command, &mut claim).err();
-            refused.map(|reason| (index, WriteError::DiskFull(reason)))
-        });
-        if let Some((admitted_count, _)) = refused {
-            commands.truncate(admitted_count);
-        }
-        for command in &mut commands {
-            if let Err(error) = self.prepare(command, deadline).await {
-                return (Vec::new(), Some(error));
-            }
-        }
+        let beyond = match self.admit_all(&mut commands, &mut claim, deadline).await {
+            Ok(beyond) => beyond,
+            Err(error) => return (Vec::new(), Some(error)),
+        };
         let (replies, error) = services.writer.write_all(commands, deadline.into()).await;
-        (replies, error.or(refused.map(|(_, error)| error)))
+        (replies, error.or(beyond))
     }
 
     /// Waits until the state of this node includes every write that was acknowledged anywhere before this call

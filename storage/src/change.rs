@@ -5,35 +5,28 @@
 //! A refusal is a reply. A [`StoreError`] means that this node's storage is broken and says nothing about the
 //! command.
 
-use std::collections::{BTreeMap, BTreeSet, btree_map};
+mod removals;
+
+use std::collections::{BTreeMap, btree_map};
 use std::fmt;
-use std::ops::{Bound, ControlFlow};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::command::{Command, IfTaken, Refusal, Reply};
-use crate::earlier::{has_order, has_shares};
+use crate::earlier::has_shares;
 use crate::edit::{Action, Edit};
 use crate::error::StoreError;
 use crate::format;
 use crate::history::{EventKind, NewEvents};
 use crate::model::{Entry, Extras, Name, Revision, Tags};
-use crate::removal::{Removal, minimal_prefixes};
+use crate::prepared::Prepared;
+use crate::removal::Removal;
 use crate::removed::Record;
 use crate::rules::{self, InForce};
-use crate::store::{Batch, EntryChange, EntryVisitor, Store, StoredEntry};
+use crate::store::{Batch, EntryChange, Store};
 use crate::summary::Summary;
 
-/// Maximum number of names created after [`Command::RemoveListed`]'s `as_of` that are examined before the
-/// command is refused. The value is part of the log's meaning: all nodes must agree on it.
-const CREATED_COUNT_MAX: usize = 4096;
-
-/// Limits up to which a removal is written as one change per name: the number of names, and the bytes of their
-/// entries. A larger removal is a [`Removal`]. All nodes must agree on both values.
-const SINGLE_COUNT_MAX: usize = 1000;
-const SINGLE_LEN_MAX: usize = 64 << 10;
-
-/// The limit of bytes for the names of leases that end. It is higher, so that their watchers get an event for each.
-const LEASED_LEN_MAX: usize = 32 << 20;
+pub(crate) use removals::Target;
 
 /// The effects of a sequence of commands on the registry before they are written. Each command sees the effects
 /// of the commands before it; readers see none of them until [`crate::Registry::commit`].
@@ -60,6 +53,19 @@ pub struct Change {
     meta: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The events of the commands applied so far; `None` if the store keeps no history.
     events: Option<NewEvents>,
+    prepared: Prepared,
+    /// The chain to which the command that is being applied belongs.
+    chain: Option<Chain>,
+}
+
+/// The commands behind a [`Command::Chain`].
+#[derive(Clone, Copy)]
+struct Chain {
+    /// The revisions of that command, and of the last one in the chain.
+    first: Revision,
+    last: Revision,
+    /// True once one of them was refused.
+    is_broken: bool,
 }
 
 /// The entry of a name in the store, and its value after the change.
@@ -89,6 +95,7 @@ impl Change {
         summary: Summary,
         extras_before: Arc<Extras>,
         keeps_events: bool,
+        prepared: Prepared,
     ) -> Self {
         Self {
             store,
@@ -103,6 +110,8 @@ impl Change {
             extras: BTreeMap::new(),
             meta: BTreeMap::new(),
             events: keeps_events.then(NewEvents::default),
+            prepared,
+            chain: None,
         }
     }
 
@@ -121,12 +130,24 @@ impl Change {
 
     /// Applies one command and returns its reply. `revision` is the revision of the entries that the command
     /// writes: the index of its log entry and its position in that entry. Revisions increase from one command
-    /// to the next.
+    /// to the next. All commands of a log entry must go into one change.
     ///
     /// # Errors
     /// [`StoreError`]; the change must then be dropped.
     pub fn apply(&mut self, revision: Revision, command: &Command) -> Result<Reply, StoreError> {
         self.first.get_or_insert(revision);
+        self.chain.take_if(|chain| revision > chain.last);
+        if self.chain.is_some_and(|chain| chain.is_broken) {
+            return Ok(Reply::Refused(Refusal::Unmet));
+        }
+        let reply = self.carry_out(revision, command)?;
+        if let Some(chain) = &mut self.chain {
+            chain.is_broken = matches!(reply, Reply::Refused(_));
+        }
+        Ok(reply)
+    }
+
+    fn carry_out(&mut self, revision: Revision, command: &Command) -> Result<Reply, StoreError> {
         match command {
             Command::Register {
                 name,
@@ -171,6 +192,20 @@ impl Change {
             Command::Edit(edit) => self.edit(revision, edit),
             Command::Lease(command) => self.apply_lease(revision, command),
             Command::MarkHealth(marks) => self.mark_health(marks),
+            Command::Chain { count } => {
+                self.chain = Some(Chain {
+                    first: revision,
+                    last: Revision::new(revision.index, revision.position.saturating_add(*count)),
+                    is_broken: false,
+                });
+                Ok(Reply::Done)
+            }
+            Command::RemovePacked {
+                prefixes,
+                sets,
+                prefix,
+                as_of,
+            } => self.remove_packed(revision, (prefixes, sets), prefix, *as_of),
         }
     }
 
@@ -370,80 +405,6 @@ impl Change {
         self.put_extra(rules::RECORD_KEY, in_force.to_record());
     }
 
-    fn remove_listed(
-        &mut self,
-        revision: Revision,
-        names: &[Name],
-        prefix: &str,
-        as_of: Revision,
-    ) -> Result<Reply, StoreError> {
-        if self.may_have_gained(prefix, as_of)? {
-            return Ok(Reply::Refused(Refusal::Changed));
-        }
-        let names: BTreeSet<&str> = names.iter().map(String::as_str).collect();
-        self.remove_all(revision, &Target::Names(names.into_iter().collect()))
-    }
-
-    fn remove_own(
-        &mut self,
-        revision: Revision,
-        names: &[Name],
-        owner: &str,
-    ) -> Result<Reply, StoreError> {
-        let mut own = BTreeSet::new();
-        let mut has_foreign = false;
-        for name in names {
-            match self.is_own(name, owner)? {
-                Some(true) => {
-                    own.insert(name.as_str());
-                }
-                Some(false) => has_foreign = true,
-                None => {}
-            }
-        }
-        if own.is_empty() && has_foreign {
-            return Ok(Reply::Refused(Refusal::NotOwner));
-        }
-        self.remove_all(revision, &Target::Names(own.into_iter().collect()))
-    }
-
-    /// Returns true if a name with this prefix was created after `as_of`, or if finding out would take too
-    /// long. The result is the same on every node, however the commands are grouped into changes: names are
-    /// counted as they are after the commands applied so far.
-    fn may_have_gained(&self, prefix: &str, as_of: Revision) -> Result<bool, StoreError> {
-        // Entries created before these rules may be ordered differently on another node.
-        let InForce {
-            rules,
-            since,
-            emptied,
-        } = self.in_force;
-        if !has_order(rules) || as_of < Revision::end_of(since) || as_of < emptied {
-            return Ok(true);
-        }
-        let is_changed = |slot: &Slot| slot.after.is_some();
-        let mut count = 0;
-        let mut gained = false;
-        for (name, slot) in &self.entries {
-            let new = slot.current().is_some_and(|entry| entry.created > as_of);
-            if is_changed(slot) && new {
-                count += 1;
-                gained |= name.starts_with(prefix);
-            }
-        }
-        self.store.view()?.created_since(as_of, &mut |_, name| {
-            if !self.entries.get(name).is_some_and(is_changed) && !covers(&self.removal, name) {
-                count += 1;
-                gained |= name.starts_with(prefix);
-            }
-            Ok(if gained || count > CREATED_COUNT_MAX {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            })
-        })?;
-        Ok(gained || count > CREATED_COUNT_MAX)
-    }
-
     pub(crate) fn remove_if(
         &mut self,
         revision: Revision,
@@ -464,243 +425,6 @@ impl Change {
         slot.after = Some(None);
         self.unlink(name)?;
         Ok(Reply::Removed(1))
-    }
-
-    fn remove_prefixes(
-        &mut self,
-        revision: Revision,
-        prefixes: &[String],
-    ) -> Result<Reply, StoreError> {
-        self.remove_all(revision, &Target::Prefixes(minimal_prefixes(prefixes)))
-    }
-
-    /// Removes the names of leases that end.
-    pub(crate) fn remove_leased(
-        &mut self,
-        revision: Revision,
-        names: &[Name],
-    ) -> Result<Reply, StoreError> {
-        let names: BTreeSet<&str> = names.iter().map(String::as_str).collect();
-        let target = Target::Names(names.into_iter().collect());
-        self.remove_within(revision, &target, (usize::MAX, LEASED_LEN_MAX))
-    }
-
-    pub(crate) fn remove_all(
-        &mut self,
-        revision: Revision,
-        target: &Target<'_>,
-    ) -> Result<Reply, StoreError> {
-        self.remove_within(revision, target, (SINGLE_COUNT_MAX, SINGLE_LEN_MAX))
-    }
-
-    /// Removes the entries that `target` covers: name by name, or as a whole if their number or their bytes exceed the
-    /// `limits`.
-    fn remove_within(
-        &mut self,
-        revision: Revision,
-        target: &Target<'_>,
-        limits: (usize, usize),
-    ) -> Result<Reply, StoreError> {
-        // Without positions, the entries of one log entry cannot be ordered by age.
-        if has_order(self.in_force.rules) && self.is_large(target, limits)? {
-            return self.remove_at_once(revision, target);
-        }
-        let names: Vec<Name> = match target {
-            Target::Names(names) => names.iter().map(|&name| name.to_owned()).collect(),
-            Target::Prefixes(prefixes) => {
-                let mut names = Vec::new();
-                for prefix in prefixes {
-                    names.append(&mut self.names(prefix)?);
-                }
-                names
-            }
-        };
-        // The first rules remove any number of names one by one.
-        let has_events = has_order(self.in_force.rules) || names.len() <= SINGLE_COUNT_MAX;
-        let (mut removed, mut record) = (0, Record::default());
-        for name in names {
-            let is_leased = self.link_of(&name)?.is_some();
-            let (slot, events) = self.slot(&name)?;
-            let Some(entry) = slot.current() else {
-                continue;
-            };
-            if events.is_some() && record.fits() {
-                record.add(&name, entry, is_leased);
-            }
-            if let Some(events) = events.filter(|_| has_events) {
-                events.add(revision, EventKind::Remove, &name, &entry.uri, &entry.tags);
-            }
-            slot.after = Some(None);
-            self.unlink(&name)?;
-            removed += 1;
-        }
-        if removed > 0
-            && let Some(events) = &mut self.events
-        {
-            events.add_record(revision, record);
-            if !has_events {
-                events.add_many_removed(revision);
-            }
-        }
-        Ok(Reply::Removed(removed))
-    }
-
-    /// Returns true if `target` covers more than is removed name by name. Stops as soon as a limit is exceeded.
-    fn is_large(
-        &self,
-        target: &Target<'_>,
-        (count_max, len_max): (usize, usize),
-    ) -> Result<bool, StoreError> {
-        let (mut count, mut len) = (0, 0);
-        let mut add = |entry_len: usize| {
-            count += 1;
-            len += entry_len;
-            count > count_max || len > len_max
-        };
-        let changed = |(_, slot): (&Name, &Slot)| slot.current().map(format::entry_len);
-        if target
-            .slots(&self.entries)
-            .filter_map(changed)
-            .any(&mut add)
-        {
-            return Ok(true);
-        }
-        let mut large = false;
-        self.for_each_stored(target, &mut |_, entry| {
-            large = add(entry.len());
-            Ok(if large {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            })
-        })?;
-        Ok(large)
-    }
-
-    /// Removes any number of names in little memory: the entries of the store are only scanned, to count them.
-    fn remove_at_once(
-        &mut self,
-        revision: Revision,
-        target: &Target<'_>,
-    ) -> Result<Reply, StoreError> {
-        let (mut summary, mut record) = (self.summary, Record::default());
-        let mut note = |name: &str, entry: &Entry| {
-            if self.events.is_some() && record.fits() {
-                record.add(name, entry, self.link_of(name)?.is_some());
-            }
-            Ok::<_, StoreError>(())
-        };
-        self.for_each_stored(target, &mut |name, entry| {
-            let entry = entry.read()?;
-            summary.remove_entry(name, &entry);
-            note(name, &entry).map(ControlFlow::Continue)
-        })?;
-        for (name, slot) in target.slots(&self.entries) {
-            slot.current().map_or(Ok(()), |entry| note(name, entry))?;
-        }
-        let mut removed = self.summary.entry_count.wrapping_sub(summary.entry_count);
-        self.summary = summary;
-        target.for_each_slot(&mut self.entries, |slot| {
-            if slot.current().is_some() {
-                slot.after = Some(None);
-                removed += 1;
-            }
-        });
-        // Every entry in the store was created before this change.
-        let before = self.first.unwrap_or(revision);
-        let removal = self.removal.get_or_insert_with(|| Removal::new(before));
-        match target {
-            Target::Prefixes(prefixes) => removal.add_prefixes(prefixes.iter().copied()),
-            Target::Names(names) => removal.add_names(names.iter().copied()),
-        }
-        match target {
-            Target::Prefixes(all) => all.iter().try_for_each(|one| self.unlink_prefix(one))?,
-            Target::Names(all) => all.iter().try_for_each(|one| self.unlink(one).map(drop))?,
-        }
-        if let Some(events) = &mut self.events {
-            events.add_many_removed(revision);
-            events.add_record(revision, record);
-        }
-        self.put_in_force(InForce {
-            emptied: revision,
-            ..self.in_force
-        });
-        Ok(Reply::Removed(removed))
-    }
-
-    /// Visits the entries of the store that `target` covers and that no command so far has touched.
-    fn for_each_stored(
-        &self,
-        target: &Target<'_>,
-        visit: &mut EntryVisitor<'_>,
-    ) -> Result<(), StoreError> {
-        let view = self.store.view()?;
-        let is_untouched =
-            |name: &str| !self.entries.contains_key(name) && !covers(&self.removal, name);
-        let mut broken = false;
-        match target {
-            Target::Names(names) => {
-                for name in names.iter().filter(|name| is_untouched(name)) {
-                    if let Some(entry) = view.entry(name)?
-                        && visit(name, StoredEntry::plain(&entry))?.is_break()
-                    {
-                        return Ok(());
-                    }
-                }
-            }
-            Target::Prefixes(prefixes) => {
-                for prefix in prefixes {
-                    view.entries(prefix, "", &mut |name, entry| {
-                        if !is_untouched(name) {
-                            return Ok(ControlFlow::Continue(()));
-                        }
-                        let flow = visit(name, entry)?;
-                        broken = flow.is_break();
-                        Ok(flow)
-                    })?;
-                    if broken {
-                        return Ok(());
-                    }
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the names with this prefix after the change so far, in ascending order.
-    pub(crate) fn names(&self, prefix: &str) -> Result<Vec<Name>, StoreError> {
-        let mut names = Vec::new();
-        self.store.view()?.entries(prefix, "", &mut |name, _| {
-            // A name that was touched after its removal is handled below.
-            if self.entries.contains_key(name) || !covers(&self.removal, name) {
-                names.push(name.to_owned());
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        let changed = self
-            .entries
-            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded))
-            .take_while(|(name, _)| name.starts_with(prefix))
-            .filter(|(_, slot)| slot.after.is_some());
-        let mut gone = BTreeSet::new();
-        let mut new = Vec::new();
-        for (name, slot) in changed {
-            match (&slot.before, slot.current()) {
-                (Some(_), None) => {
-                    gone.insert(name.as_str());
-                }
-                (None, Some(_)) => new.push(name.clone()),
-                (Some(_), Some(_)) | (None, None) => {}
-            }
-        }
-        if !gone.is_empty() {
-            names.retain(|name| !gone.contains(name.as_str()));
-        }
-        if !new.is_empty() {
-            names.append(&mut new);
-            names.sort_unstable();
-        }
-        Ok(names)
     }
 
     /// Returns the slot of `name`, and the events to which its change belongs, if the store keeps them.
@@ -766,59 +490,6 @@ impl fmt::Debug for Change {
             .field("entries", &self.entries.len())
             .field("extras", &self.extras.len())
             .finish_non_exhaustive()
-    }
-}
-
-/// The names that a command removes.
-pub(crate) enum Target<'a> {
-    /// All names that start with one of these prefixes. Sorted; no prefix covers another.
-    Prefixes(Vec<&'a str>),
-    /// These names. Sorted, without duplicates.
-    Names(Vec<&'a str>),
-}
-
-type Slots = BTreeMap<Name, Slot>;
-
-impl Target<'_> {
-    /// Returns the slots of the names that the target covers.
-    fn slots<'b>(
-        &'b self,
-        slots: &'b Slots,
-    ) -> Box<dyn Iterator<Item = (&'b Name, &'b Slot)> + 'b> {
-        match self {
-            Self::Prefixes(prefixes) => Box::new(prefixes.iter().flat_map(move |&prefix| {
-                slots
-                    .range::<str, _>((Bound::Included(prefix), Bound::Unbounded))
-                    .take_while(move |(name, _)| name.starts_with(prefix))
-            })),
-            Self::Names(names) => Box::new(
-                names
-                    .iter()
-                    .filter_map(move |&name| slots.get_key_value(name)),
-            ),
-        }
-    }
-
-    /// [`Self::slots`], to be changed.
-    fn for_each_slot(&self, slots: &mut Slots, mut work: impl FnMut(&mut Slot)) {
-        match self {
-            Self::Prefixes(prefixes) => {
-                for &prefix in prefixes {
-                    let range = (Bound::Included(prefix), Bound::Unbounded);
-                    slots
-                        .range_mut::<str, _>(range)
-                        .take_while(|(name, _)| name.starts_with(prefix))
-                        .for_each(|(_, slot)| work(slot));
-                }
-            }
-            Self::Names(names) => {
-                for &name in names {
-                    if let Some(slot) = slots.get_mut(name) {
-                        work(slot);
-                    }
-                }
-            }
-        }
     }
 }
 

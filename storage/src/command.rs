@@ -6,6 +6,7 @@ use crate::edit::{Action, Edit};
 use crate::health::HealthMark;
 use crate::lease::{LeaseCommand, LeaseLimit};
 use crate::model::{Name, Revision, Tags};
+use crate::name_set::NameSet;
 
 /// The effect of `register` on a name that is already registered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,6 +124,25 @@ pub enum Command {
     Lease(LeaseCommand),
     /// Sets the health marks of these targets; `None` drops a mark. Refused with [`Refusal::MarkLimit`].
     MarkHealth(Vec<(String, Option<HealthMark>)>),
+    /// Makes a chain of the next commands of this log entry. Once one of them is refused, the rest are refused with
+    /// [`Refusal::Unmet`]. A removal with an `as_of` in a chain disregards the names that the chain has created, because
+    /// its proposer knew them. Needs rules 7.
+    Chain {
+        /// Number of those commands.
+        count: u32,
+    },
+    /// Does what [`Self::RemoveListed`] does, for names that are too many for a list. No name may be among both the
+    /// prefixes and a set, or in two sets. Needs rules 7.
+    RemovePacked {
+        /// The prefixes under which all names were selected.
+        prefixes: Vec<String>,
+        /// The other names.
+        sets: Vec<NameSet>,
+        /// A prefix of all names that were examined.
+        prefix: String,
+        /// Revision of the state that was examined.
+        as_of: Revision,
+    },
 }
 
 impl Command {
@@ -142,7 +162,9 @@ impl Command {
             | Self::RemoveRegex { .. }
             | Self::RemoveIfUnchanged { .. }
             | Self::RemoveListed { .. }
+            | Self::RemovePacked { .. }
             | Self::RemoveOwn { .. }
+            | Self::Chain { .. }
             | Self::Lease(
                 LeaseCommand::Revoke { .. }
                 | LeaseCommand::RevokeIfUnchanged { .. }
@@ -150,6 +172,18 @@ impl Command {
             ) => true,
             Self::Edit(edit) => edit.action == Action::Remove,
         }
+    }
+
+    /// Returns false if the command is carried out in any state.
+    pub fn may_be_refused(&self) -> bool {
+        !matches!(
+            self,
+            Self::Register {
+                if_taken: IfTaken::Replace,
+                ..
+            } | Self::Remove { .. }
+                | Self::RemovePrefix { .. }
+        )
     }
 
     /// Returns the name, the URI and the tags, if the command registers a name.
@@ -215,7 +249,8 @@ pub enum Refusal {
     Changed,
     /// The client may change only its own names, and this one belongs to another client or to nobody.
     NotOwner,
-    /// The name does not meet a [`Term`](crate::Term) about its presence or its revision.
+    /// The name does not meet a [`Term`](crate::Term) about its presence or its revision, or an earlier command of
+    /// its [chain](Command::Chain) was refused.
     Unmet,
     /// The lease does not exist: it has expired, was revoked, or was never granted.
     UnknownLease,

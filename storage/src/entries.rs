@@ -4,13 +4,16 @@
 use std::fmt;
 
 use crate::error::StoreError;
-use crate::format::{self, EntryRef, Reader};
+use crate::format::{self, EntryRef, Outline, Reader};
 use crate::model::{Entry, Name, Revision};
 use crate::store::StoredEntry;
 
 /// Bytes for which a chunk has room; a longer entry has a chunk of its own. jemalloc returns memory of this
 /// size and above to the system as soon as it is freed (`oversize_threshold`).
 const CHUNK_LEN: usize = 8 << 20;
+
+/// Number of entries that are brought into the processor's cache together.
+const AHEAD_COUNT: usize = 32;
 
 /// Entries with their names, in an order of their own. Each is unpacked when it is reached.
 #[derive(Clone, Default)]
@@ -76,15 +79,15 @@ impl Entries {
         name: &str,
         entry: &StoredEntry<'_>,
     ) -> Result<Texts, StoreError> {
-        let Some(packed) = entry.packed()? else {
+        let Some((version, payload)) = entry.payload()? else {
             return Ok(self.push(name, &entry.read()?));
         };
-        let entry = packed.entry;
-        let out = self.begin(name, packed.version, entry.created, packed.bytes.len());
-        format::write_bytes(out, packed.bytes);
+        let outline = Outline::read(version, payload).expect("it was validated");
+        let out = self.begin(name, version, outline.created, payload.len());
+        format::write_bytes(out, payload);
         Ok(Texts {
-            len: name.len() + entry.uri.len() + entry.tags_len,
-            count: 2 + entry.tag_count,
+            len: name.len() + outline.texts_len,
+            count: 2 + outline.tag_count,
         })
     }
 
@@ -120,7 +123,7 @@ impl Entries {
     /// Sorts the entries by creation; by name where that is the same.
     pub(crate) fn sort(&mut self) {
         let chunks = &self.chunks;
-        let name = |place: &Place| unpack(chunks, place).map(|(name, _)| name).ok();
+        let name = |place: &Place| packed(chunks, place).map(|(name, ..)| name).ok();
         self.places.sort_unstable_by(|one, other| {
             let by_creation = one.created.cmp(&other.created);
             by_creation.then_with(|| name(one).cmp(&name(other)))
@@ -137,13 +140,16 @@ impl Entries {
 }
 
 fn unpack<'a>(chunks: &'a [Vec<u8>], place: &Place) -> Result<(&'a str, EntryRef<'a>), String> {
+    let (name, version, entry) = packed(chunks, place)?;
+    Ok((name, EntryRef::read(version, &mut Reader(entry))?))
+}
+
+/// Returns the name, the layout and the bytes of an entry.
+fn packed<'a>(chunks: &'a [Vec<u8>], place: &Place) -> Result<(&'a str, u8, &'a [u8]), String> {
     let chunk = chunks.get(place.chunk as usize);
     let packed = chunk.and_then(|chunk| chunk.get(place.start as usize..));
     let mut reader = Reader(packed.unwrap_or_default());
-    let name = reader.text()?;
-    let version = reader.u8()?;
-    let entry = EntryRef::read(version, &mut Reader(reader.bytes()?))?;
-    Ok((name, entry))
+    Ok((reader.text()?, reader.u8()?, reader.bytes()?))
 }
 
 /// An iterator over the entries in their order. Each is unpacked when it is reached, and a chunk is freed with
@@ -162,23 +168,51 @@ impl IntoIter {
     pub const fn packed_len(&self) -> usize {
         self.packed_len
     }
-}
 
-impl Iterator for IntoIter {
-    type Item = (Name, Entry);
+    /// Takes the next entry, and passes its name, URI and tags to `read` without copying them.
+    pub fn read_next<T>(
+        &mut self,
+        read: impl FnOnce(&str, &str, &mut dyn Iterator<Item = &str>) -> T,
+    ) -> Option<T> {
+        self.take_next(|chunks, place| {
+            let (name, version, entry) = packed(chunks, place)?;
+            let (uri, mut tags) = format::read_texts(version, entry)?;
+            Ok(read(name, uri, &mut tags))
+        })
+    }
 
-    fn next(&mut self) -> Option<Self::Item> {
+    fn take_next<T>(
+        &mut self,
+        read: impl FnOnce(&[Vec<u8>], &Place) -> Result<T, String>,
+    ) -> Option<T> {
         let place = *self.entries.places.get(self.next)?;
         self.next += 1;
         let chunks = &mut self.entries.chunks;
-        let (name, entry) = unpack(chunks, &place).expect("it was packed here");
-        let item = (name.to_owned(), entry.into_owned());
+        if self.next % AHEAD_COUNT == 1 {
+            // The entries lie in another order. Loads that depend on nothing wait for the memory together.
+            for place in self.entries.places[self.next..].iter().take(AHEAD_COUNT) {
+                let bytes = &chunks[place.chunk as usize][place.start as usize..];
+                std::hint::black_box([0, 63, 126].map(|at| bytes.get(at).copied()));
+            }
+        }
+        let item = read(chunks, &place).expect("it was packed here");
         let chunk = place.chunk as usize;
         self.left[chunk] -= 1;
         if self.left[chunk] == 0 {
             chunks[chunk] = Vec::new();
         }
         Some(item)
+    }
+}
+
+impl Iterator for IntoIter {
+    type Item = (Name, Entry);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.take_next(|chunks, place| {
+            let (name, entry) = unpack(chunks, place)?;
+            Ok((name.to_owned(), entry.into_owned()))
+        })
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {

@@ -11,6 +11,7 @@ use crate::list::{Bounds, Missing, TURN_NAME_COUNT, distinct, first_missing};
 use crate::model::{Entry, Name};
 use crate::pattern::{Pattern, Search};
 use crate::query::ListRefusal;
+use crate::removal::has_prefix;
 use crate::store::{NameCursor, StoredEntry, View};
 
 /// Maximum number of steps of a call. A step is one name of a scan.
@@ -253,7 +254,7 @@ impl<'a> Walk<'a> {
             .min()
             .cloned()
         {
-            if !name.starts_with(self.range) {
+            if !has_prefix(&name, self.range) {
                 return Ok(true);
             }
             if self.examine(&name, Found::TagIndex, visit)?.is_break() {
@@ -286,7 +287,7 @@ impl<'a> Walk<'a> {
         };
         let mut candidate = first.seek(from)?;
         while let Some(name) = candidate {
-            if !name.starts_with(self.range) {
+            if !has_prefix(&name, self.range) {
                 return Ok(true);
             }
             self.spend(others.len() * SEEK_STEP_COUNT as usize);
@@ -369,7 +370,7 @@ impl<'a> Walk<'a> {
             tags_any,
             ..
         } = self.selection;
-        if !name.starts_with(prefix.as_str()) || !name.contains(contains.as_str()) {
+        if !has_prefix(name, prefix) || !contains.is_empty() && !name.contains(contains.as_str()) {
             return Ok(false);
         }
         let has_more_tags = !tags_all.is_empty() && !tags_any.is_empty();
@@ -597,7 +598,7 @@ mod tests {
         let refused = registry.find(&selection, None, 10, given_up).unwrap();
         assert_eq!(refused, Err(ListRefusal::GivenUp));
         let selection = Selection {
-            pattern: Some(Pattern::parse(r"name\.(\d*)*\1x").unwrap()),
+            pattern: Some(Pattern::parse(r"name\.(\d*)*\1(?=x)").unwrap()),
             ..Selection::default()
         };
         let expensive = Bounds {

@@ -9,8 +9,8 @@
 
 pub use hearth_records::format::{ENTRY_VERSION, RECORD_VERSION};
 pub(crate) use hearth_records::format::{
-    EntryRef, PackedEntry, Reader, entry_len, entry_version, length, seal, seal_entry, seal_with,
-    sealed_len, unseal, write_bytes, write_entry,
+    EntryRef, Outline, PackedEntry, Reader, entry_len, entry_version, length, read_entry,
+    read_texts, seal, seal_entry, seal_with, sealed_len, unseal, write_bytes, write_entry,
 };
 
 use crate::error::StoreError;

@@ -20,7 +20,9 @@ pub mod health;
 pub mod history;
 pub mod lease;
 pub mod list;
+mod name_set;
 pub mod pattern;
+mod prepared;
 pub mod query;
 pub mod registry;
 pub mod removal;
@@ -44,11 +46,13 @@ pub use history::{Event, EventId, EventKind, Events, History, NewEvents};
 pub use lease::{Lease, LeaseCommand, LeaseId, LeaseIdError, LeaseLimit};
 pub use list::Bounds;
 pub use model::{Entry, Extras, Name, Revision, RevisionError, Tags};
+pub use name_set::NameSet;
 pub use pattern::{Pattern, PatternError, Steps};
+pub use prepared::RemovalPart;
 pub use query::{Answer, Filter, ListRefusal, Query};
 pub use registry::Registry;
 pub use removal::Removal;
-pub use rules::{ORDER_RULES, RULES};
+pub use rules::{ORDER_RULES, RULES, START_RULES};
 pub use snapshot::{ChunkCursor, Installation, SnapshotHeader, StateSnapshot};
 pub use space::{DiskSpace, Reserve};
 pub use store::file::{
@@ -58,7 +62,7 @@ pub use store::rocks::{
     DataFiles, EntryJudge, Findings, FolderCopy, Location, RocksOptions, RocksStore,
 };
 pub use store::{
-    Batch, EngineStats, EntryChange, Home, Install, Log, LogHome, LogStats, NameCursor, Store,
-    StoreWithLog, StoredEntry, SyncDone, View,
+    Batch, EngineStats, EntryChange, EntryCursor, Home, Install, Log, LogHome, LogStats,
+    NameCursor, Store, StoreWithLog, StoredEntry, SyncDone, View,
 };
 pub use summary::{StateHash, Summary};

@@ -1,23 +1,27 @@
 //! Lists of entries within bounds: their length, the cost of their pattern, whether a client still waits for them,
 //! and whose entries they are.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap};
 use std::fmt;
 use std::ops::ControlFlow;
 
-use crate::entries::{Entries, Texts};
+use crate::entries::Entries;
 use crate::error::StoreError;
 use crate::model::{Name, Revision};
 use crate::pattern::{Pattern, Search, Steps};
 use crate::query::{Filter, ListRefusal};
-use crate::removal::minimal_prefixes;
-use crate::store::{NameCursor, StoredEntry, View};
+use crate::removal::{covering, minimal_prefixes};
+use crate::store::{EntryCursor, NameCursor, StoredEntry, View};
 
 /// Number of names that are visited between two checks of [`Bounds::is_given_up`].
 pub(crate) const TURN_NAME_COUNT: u32 = 256;
 
 /// Approximate bytes that a serializer adds to each text.
 const TEXT_OVERHEAD: usize = 4;
+
+/// Number of matching names in a row for which [`matching`] looks for prefixes.
+const RUN_COUNT_MIN: usize = 1000;
 
 /// Limits of a list.
 pub struct Bounds<'a> {
@@ -69,7 +73,7 @@ pub(crate) fn entries(
         }
         Filter::Regex(pattern) => {
             let mut search = list.search(pattern);
-            view.entries(pattern.literal_prefix(), "", &mut |name, entry| {
+            view.entries_in_any_order(pattern.literal_prefix(), &mut |name, entry| {
                 list.visit(|list| {
                     // First, so that the cost of the pattern tells nothing about the names of others.
                     if list.omits(&entry)? {
@@ -86,27 +90,28 @@ pub(crate) fn entries(
                 })
             })?;
         }
-        Filter::TagsAll(tags) => match distinct(tags).as_slice() {
-            [] => list.take_prefix(view, "")?,
-            tags => for_each_with_all(view, tags, |name| list.take_tagged(view, name))?,
-        },
-        Filter::TagsAny(tags) => {
-            let mut names = BTreeSet::new();
-            'tags: for tag in distinct(tags) {
-                let mut cursor = view.tagged(tag)?;
-                while let Some(name) = cursor.next()? {
-                    if list.visit(|list| list.take_name(&name))?.is_break() {
-                        break 'tags;
-                    }
-                    names.insert(name);
-                }
-            }
-            // The names were counted while they were collected, and a name with several tags several times.
-            (list.len, list.count) = (0, 0);
-            for name in names {
-                if list.take_tagged(view, name)?.is_break() {
-                    break;
-                }
+        Filter::TagsAll(tags) if tags.is_empty() => list.take_prefix(view, "")?,
+        Filter::TagsAll(tags) | Filter::TagsAny(tags) => {
+            let tags = &distinct(tags)[..];
+            let needed = if matches!(filter, Filter::TagsAll(_)) {
+                tags.len()
+            } else {
+                1
+            };
+            let is_wanted =
+                |entry: StoredEntry<'_>| entry.count_among(tags).map(|count| count >= needed);
+            let cursor = &mut *view.cursor();
+            if view.is_common(&|entry| is_wanted(entry).unwrap_or(false)) {
+                view.entries_in_any_order("", &mut |name, entry| {
+                    list.visit(|list| match is_wanted(entry)? && !list.omits(&entry)? {
+                        true => list.take(name, &entry),
+                        false => Ok(()),
+                    })
+                })?;
+            } else if needed == tags.len() {
+                for_each_with_all(view, tags, |name| list.take_tagged(cursor, name))?;
+            } else {
+                for_each_with_any(view, tags, |name| list.take_tagged(cursor, name))?;
             }
         }
     }
@@ -139,27 +144,47 @@ pub(crate) fn matching(
     view: &dyn View,
     pattern: &Pattern,
     since: Option<Revision>,
+    prefixes: &mut Vec<String>,
     bounds: Bounds<'_>,
 ) -> Result<Result<Vec<Name>, ListRefusal>, StoreError> {
     let mut list = List::new(bounds);
     let mut search = list.search(pattern);
     let mut names = Vec::new();
     let prefix = pattern.literal_prefix();
+    // The last name that did not match, and the position in `names` of those behind it.
+    let (mut before, mut start) = (None::<Name>, 0);
     let mut visit = |name: &str| {
-        list.visit(|list| match search.matches(name) {
-            Ok(true) => {
-                names.push(name.to_owned());
-                list.take_name(name)
+        list.visit(|list| {
+            match search.matches(name) {
+                Ok(true) => {
+                    names.push(name.to_owned());
+                    return list.take_name(name);
+                }
+                Ok(false) if since.is_some() => {
+                    if covering(prefixes, name.as_bytes()).is_some() {
+                        prefixes.retain(|prefix| !name.starts_with(prefix.as_str()));
+                    }
+                }
+                Ok(false) => {
+                    cover(
+                        &names[start..],
+                        [before.as_deref(), Some(name)],
+                        prefix,
+                        prefixes,
+                    );
+                    name.clone_into(before.get_or_insert_default());
+                    start = names.len();
+                }
+                Err(error) => list.refusal = Some(error.into()),
             }
-            Ok(false) => Ok(()),
-            Err(error) => {
-                list.refusal = Some(error.into());
-                Ok(())
-            }
+            Ok(())
         })
     };
     match since {
-        None => view.entries(prefix, "", &mut |name, _| visit(name))?,
+        None => {
+            view.entries(prefix, "", &mut |name, _| visit(name))?;
+            cover(&names[start..], [before.as_deref(), None], prefix, prefixes);
+        }
         Some(since) => view.created_since(since, &mut |_, name| {
             if name.starts_with(prefix) {
                 visit(name)
@@ -172,6 +197,35 @@ pub(crate) fn matching(
         Some(refusal) => Err(refusal),
         None => Ok(names),
     })
+}
+
+/// Appends the shortest prefixes that begin with `stem`, cover names of a long `run`, and cover neither of its neighbours.
+fn cover(run: &[Name], neighbours: [Option<&str>; 2], stem: &str, prefixes: &mut Vec<String>) {
+    if run.len() < RUN_COUNT_MIN {
+        return;
+    }
+    for name in run {
+        if prefixes
+            .last()
+            .is_some_and(|last| name.starts_with(last.as_str()))
+        {
+            continue;
+        }
+        let shared_len = |other: &str| {
+            name.bytes()
+                .zip(other.bytes())
+                .take_while(|(one, two)| one == two)
+                .count()
+        };
+        let lens = neighbours
+            .iter()
+            .flatten()
+            .map(|other| shared_len(other) + 1);
+        let len = lens.fold(stem.len(), usize::max);
+        if len <= name.len() {
+            prefixes.push(name[..name.ceil_char_boundary(len)].to_owned());
+        }
+    }
 }
 
 /// A list under construction.
@@ -247,21 +301,16 @@ impl<'a> List<'a> {
 
     fn take(&mut self, name: &str, entry: &StoredEntry<'_>) -> Result<(), StoreError> {
         let texts = self.found.push_stored(name, entry)?;
-        self.count(texts);
-        Ok(())
-    }
-
-    /// Counts an entry.
-    fn count(&mut self, texts: Texts) {
         self.count += 1;
         self.grow(texts.len + texts.count * TEXT_OVERHEAD);
+        Ok(())
     }
 
     fn take_prefix(&mut self, view: &dyn View, prefix: &str) -> Result<(), StoreError> {
         if self.refusal.is_some() {
             return Ok(());
         }
-        view.entries(prefix, "", &mut |name, entry| {
+        view.entries_in_any_order(prefix, &mut |name, entry| {
             self.visit(|list| {
                 if list.omits(&entry)? {
                     return Ok(());
@@ -272,20 +321,22 @@ impl<'a> List<'a> {
     }
 
     /// Adds the entry of a name from the tag index.
-    fn take_tagged(&mut self, view: &dyn View, name: Name) -> Result<ControlFlow<()>, StoreError> {
+    fn take_tagged(
+        &mut self,
+        cursor: &mut dyn EntryCursor,
+        name: &str,
+    ) -> Result<ControlFlow<()>, StoreError> {
         self.visit(|list| {
-            let Some(entry) = view.entry(&name)? else {
+            let Some(entry) = cursor.entry(name)? else {
                 return Err(StoreError::corrupt(
                     "the index by tag",
                     format!("it has {name:?}, which has no entry"),
                 ));
             };
-            if list.omits(&StoredEntry::plain(&entry))? {
+            if list.omits(&entry)? {
                 return Ok(());
             }
-            let texts = list.found.push(&name, &entry);
-            list.count(texts);
-            Ok(())
+            list.take(name, &entry)
         })
     }
 
@@ -313,7 +364,7 @@ pub(crate) fn distinct(tags: &[String]) -> Vec<&str> {
 fn for_each_with_all(
     view: &dyn View,
     tags: &[&str],
-    mut visit: impl FnMut(Name) -> Result<ControlFlow<()>, StoreError>,
+    mut visit: impl FnMut(&str) -> Result<ControlFlow<()>, StoreError>,
 ) -> Result<(), StoreError> {
     let mut cursors = Vec::with_capacity(tags.len());
     for tag in tags {
@@ -326,7 +377,7 @@ fn for_each_with_all(
     while let Some(name) = candidate {
         candidate = match first_missing(others, &name)? {
             Missing::Nowhere => {
-                if visit(name)?.is_break() {
+                if visit(&name)?.is_break() {
                     return Ok(());
                 }
                 first.next()?
@@ -334,6 +385,32 @@ fn for_each_with_all(
             Missing::Next(later) => first.seek(&later)?,
             Missing::End => None,
         };
+    }
+    Ok(())
+}
+
+/// Calls `visit` with each name that has one of `tags`, in order, until it returns `Break`.
+fn for_each_with_any(
+    view: &dyn View,
+    tags: &[&str],
+    mut visit: impl FnMut(&str) -> Result<ControlFlow<()>, StoreError>,
+) -> Result<(), StoreError> {
+    let (mut cursors, mut lowest) = (Vec::new(), BinaryHeap::new());
+    for tag in tags {
+        let mut cursor = view.tagged(tag)?;
+        if let Some(name) = cursor.next()? {
+            lowest.push(Reverse((name, cursors.len())));
+            cursors.push(cursor);
+        }
+    }
+    while let Some(Reverse((name, at))) = lowest.pop() {
+        let comes_again = lowest
+            .peek()
+            .is_some_and(|Reverse((next, _))| *next == name);
+        if !comes_again && visit(&name)?.is_break() {
+            break;
+        }
+        lowest.extend(cursors[at].next()?.map(|next| Reverse((next, at))));
     }
     Ok(())
 }
@@ -503,7 +580,7 @@ mod tests {
     #[test]
     fn all_names_of_a_list_share_its_steps() {
         let registry = registry(1000);
-        let pattern = Pattern::parse(r"name\.(\d*)*\1x").unwrap();
+        let pattern = Pattern::parse(r"name\.(\d*)*\1(?=x)").unwrap();
         let bounds = || Bounds {
             steps: Steps::new(100_000),
             ..Bounds::default()
@@ -520,7 +597,9 @@ mod tests {
         };
         let answer = registry.list(&filter, of_nobody_here).unwrap();
         assert_eq!(answer, Answer::Entries(Entries::default()));
-        let matching = registry.matching(&pattern, None, bounds()).unwrap();
+        let matching = registry
+            .matching(&pattern, None, &mut Vec::new(), bounds())
+            .unwrap();
         assert!(
             matches!(matching, Err(ListRefusal::Pattern(_))),
             "{matching:?}"
@@ -533,7 +612,7 @@ mod tests {
         let pattern = Pattern::parse("name.*7$").unwrap();
         let matching = |since| {
             registry
-                .matching(&pattern, since, Bounds::default())
+                .matching(&pattern, since, &mut Vec::new(), Bounds::default())
                 .unwrap()
                 .unwrap()
         };
@@ -542,7 +621,9 @@ mod tests {
             len_max: 100,
             ..Bounds::default()
         };
-        let too_long = registry.matching(&pattern, None, bounds).unwrap();
+        let too_long = registry
+            .matching(&pattern, None, &mut Vec::new(), bounds)
+            .unwrap();
         assert!(
             matches!(too_long, Err(ListRefusal::TooLong { .. })),
             "{too_long:?}"

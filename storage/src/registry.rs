@@ -19,6 +19,7 @@ use crate::lease::{self, LeaseId, Leased, LeasedEntries};
 use crate::list::{self, Bounds};
 use crate::model::{Entry, Extras, Name, Revision};
 use crate::pattern::Pattern;
+use crate::prepared::{Prepared, RemovalPart};
 use crate::query::{Answer, Filter, ListRefusal, Query};
 use crate::rules::{self, InForce};
 use crate::store::Store;
@@ -39,6 +40,7 @@ struct Shared {
     rules: AtomicU32,
     /// The leases of entries, readable while a change is written; `None` if they were not read yet.
     leased: RwLock<Option<LeasedEntries>>,
+    prepared: Prepared,
 }
 
 #[derive(Default)]
@@ -83,6 +85,7 @@ impl Registry {
                 writes: Mutex::default(),
                 rules: AtomicU32::new(0),
                 leased: RwLock::default(),
+                prepared: Prepared::default(),
             }),
         }
     }
@@ -180,15 +183,56 @@ impl Registry {
     /// Returns the names that `pattern` matches; if `since` is given, only those created after it.
     /// [`RemoveListed`](crate::Command::RemoveListed) removes such names.
     ///
+    /// Without `since`, `prefixes` gets some under which all names match, where many names in a row do. With `since`, it
+    /// loses those for which a new name has made that untrue.
+    ///
     /// # Errors
     /// [`StoreError`]; the inner error says which bound was exceeded.
     pub fn matching(
         &self,
         pattern: &Pattern,
         since: Option<Revision>,
+        prefixes: &mut Vec<String>,
         bounds: Bounds<'_>,
     ) -> Result<Result<Vec<Name>, ListRefusal>, StoreError> {
-        list::matching(&*self.shared.store.view()?, pattern, since, bounds)
+        list::matching(
+            &*self.shared.store.view()?,
+            pattern,
+            since,
+            prefixes,
+            bounds,
+        )
+    }
+
+    /// Returns the number of names in a part, but stops counting at `count_max`.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub fn count_upto(&self, part: &RemovalPart, count_max: usize) -> Result<usize, StoreError> {
+        let mut count = 0;
+        part.scan(&*self.shared.store.view()?, &mut |_, _| {
+            count += 1;
+            Ok(match count < count_max {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            })
+        })?;
+        Ok(count)
+    }
+
+    /// Does the long work for a part of a removal that will soon be applied, so that this takes little time. Changes
+    /// may be committed meanwhile.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub fn prepare_removal(&self, part: RemovalPart) -> Result<(), StoreError> {
+        let (part, prepared) = (Arc::new(part), &self.shared.prepared);
+        let view = {
+            let _writes = self.shared.writes.lock();
+            prepared.begin(&part);
+            self.shared.store.view()?
+        };
+        prepared.complete(&part, &*view)
     }
 
     /// Begins a change on the committed state.
@@ -206,6 +250,7 @@ impl Registry {
             committed.summary,
             Arc::clone(&committed.extras),
             self.history().is_some(),
+            self.shared.prepared.clone(),
         ))
     }
 
@@ -232,7 +277,10 @@ impl Registry {
         }
         // After a failure the next change starts from what the store says.
         let committed = writes.committed.take();
-        self.shared.store.commit(batch)?;
+        let prepared = &self.shared.prepared;
+        prepared.follow(&batch);
+        let written = self.shared.store.commit(batch);
+        written.inspect_err(|_| prepared.clear())?;
         writes.count = writes.count.wrapping_add(1);
         writes.committed = committed.map(|mut committed| {
             committed.in_force = in_force;
@@ -356,6 +404,7 @@ impl Registry {
         // Whoever reads an entry of the new state must wait for its links.
         writes.committed = None;
         *self.shared.leased.write() = None;
+        self.shared.prepared.clear();
         write()?;
         writes.count = writes.count.wrapping_add(1);
         self.shared.rules.store(0, Ordering::Release);

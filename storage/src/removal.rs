@@ -7,6 +7,7 @@
 
 use crate::format::{self, Reader};
 use crate::model::{Name, Revision};
+use crate::name_set::NameSet;
 
 /// A set of entries to remove: the entries of the given names that were created before a revision.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -15,6 +16,7 @@ pub struct Removal {
     prefixes: Vec<String>,
     /// Sorted, without duplicates.
     names: Vec<Name>,
+    sets: Vec<NameSet>,
     before: Revision,
 }
 
@@ -44,16 +46,16 @@ impl Removal {
         self.names.dedup();
     }
 
+    /// Adds the names of this set.
+    pub(crate) fn add_set(&mut self, set: &NameSet) {
+        self.sets.push(set.clone());
+    }
+
     /// Returns true if the removal covers this name. Its entry is removed only if it is old enough, see
     /// [`Self::takes`].
     pub fn covers(&self, name: &str) -> bool {
-        // A prefix of the name sorts at or before it. No prefix covers another, so only the last one at or
-        // before the name can cover it.
-        let end = self
-            .prefixes
-            .partition_point(|prefix| prefix.as_str() <= name);
-        let prefix = end.checked_sub(1).and_then(|last| self.prefixes.get(last));
-        prefix.is_some_and(|prefix| name.starts_with(prefix.as_str()))
+        covering(&self.prefixes, name.as_bytes()).is_some()
+            || self.sets.iter().any(|set| set.contains(name))
             || self
                 .names
                 .binary_search_by(|known| known.as_str().cmp(name))
@@ -70,9 +72,41 @@ impl Removal {
         &self.prefixes
     }
 
-    /// Returns the single names, sorted.
-    pub fn names(&self) -> &[Name] {
-        &self.names
+    /// Returns the single names. Some may come twice, or have one of the prefixes.
+    pub fn names(&self) -> impl Iterator<Item = Name> {
+        (0..self.list_count()).flat_map(|list| self.names_from(list, b""))
+    }
+
+    /// Returns the number of sorted lists that the single names form.
+    pub(crate) fn list_count(&self) -> usize {
+        self.sets.len() + 1
+    }
+
+    /// Returns the names in one of those lists that are not below `from`.
+    pub(crate) fn names_from(
+        &self,
+        list: usize,
+        from: &[u8],
+    ) -> Box<dyn Iterator<Item = Name> + '_> {
+        if let Some(set) = self.sets.get(list) {
+            return Box::new(set.names_from(from));
+        }
+        let start = self.names.partition_point(|name| name.as_bytes() < from);
+        Box::new(self.names[start..].iter().cloned())
+    }
+
+    /// Returns false if it is certain that the removal covers no name with one of these prefixes, which must be minimal.
+    pub(crate) fn may_cover(&self, prefixes: &[String]) -> bool {
+        let has_prefix = |text: &String| covering(prefixes, text.as_bytes()).is_some();
+        let is_below = |own: &[String]| {
+            own.iter().any(has_prefix)
+                || prefixes
+                    .iter()
+                    .any(|it| covering(own, it.as_bytes()).is_some())
+        };
+        is_below(&self.prefixes)
+            || self.sets.iter().any(|set| is_below(&[set.common_prefix()]))
+            || self.names.iter().any(has_prefix)
     }
 
     /// Returns the revision before which the removed entries were created.
@@ -82,7 +116,7 @@ impl Removal {
 
     /// Appends the removal: `before` (index u64, position u32), prefix_count u32, then for each prefix: len
     /// u32, UTF-8; name_count u32, then for each name the same. Integers are big-endian; prefixes and names are
-    /// sorted.
+    /// sorted. From rules 7 on, any number of [`NameSet`]s may follow, each as len u32 and its bytes.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.before.to_be_bytes());
         for texts in [&self.prefixes, &self.names] {
@@ -90,6 +124,9 @@ impl Removal {
             for text in texts {
                 format::write_bytes(out, text.as_bytes());
             }
+        }
+        for set in &self.sets {
+            format::write_bytes(out, set.as_bytes());
         }
     }
 
@@ -99,10 +136,14 @@ impl Removal {
         let before = reader.revision()?;
         let prefixes = read_texts(&mut reader)?;
         let names = read_texts(&mut reader)?;
-        reader.end()?;
+        let mut sets = Vec::new();
+        while !reader.0.is_empty() {
+            sets.push(NameSet::from_bytes(reader.bytes()?)?);
+        }
         Ok(Self {
             prefixes,
             names,
+            sets,
             before,
         })
     }
@@ -118,6 +159,21 @@ fn read_texts(reader: &mut Reader<'_>) -> Result<Vec<String>, String> {
         texts.push(text.to_owned());
     }
     Ok(texts)
+}
+
+/// Returns true if `name` begins with `prefix`. An empty text points nowhere, which makes the comparison of some processors
+/// take longer than all the rest of a scan.
+#[inline]
+pub(crate) fn has_prefix(name: impl AsRef<[u8]>, prefix: &str) -> bool {
+    prefix.is_empty() || name.as_ref().starts_with(prefix.as_bytes())
+}
+
+/// Returns the prefix with which `name` begins, of some that [`minimal_prefixes`] has returned.
+pub fn covering<'a>(prefixes: &'a [impl AsRef<str>], name: &[u8]) -> Option<&'a str> {
+    // A prefix of the name sorts at or before it. No prefix covers another, so only the last of those can be one.
+    let end = prefixes.partition_point(|prefix| prefix.as_ref().as_bytes() <= name);
+    let prefix = prefixes[..end].last()?.as_ref();
+    name.starts_with(prefix.as_bytes()).then_some(prefix)
 }
 
 /// Returns `prefixes` without those that another one covers. The result is sorted, so that scanning one prefix
@@ -155,6 +211,27 @@ mod tests {
             ["ab", "ac"]
         );
         assert!(minimal_prefixes(&[]).is_empty());
+    }
+
+    /// The record of a removal with a set, as 0.9.0 stores it. It never changes.
+    #[test]
+    fn the_stored_form_of_a_set_stays() {
+        const FIXTURE: &[u8] =
+            b"\0\0\0\0\0\0\0\x05\0\0\0\x01\0\0\0\x01\0\0\0\x01\x70\0\0\0\0\0\0\0\
+        \x35\x03\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x62\x61\x10\x02\xcd\0\x10\xbc\x80\
+        \x01\x05\xc3\x6e\x10\x02\x03\0\0\0\0\0\0\0\x20\0\0\0\0\0\0\0\xfb\xd6\xda\xdc";
+        let mut removal = Removal::new(Revision::new(5, 1));
+        removal.add_prefixes(["p"]);
+        removal.add_set(&NameSet::pack(["n.a", "n.b", "ü"])[0]);
+        let mut bytes = Vec::new();
+        removal.write(&mut bytes);
+        assert_eq!(bytes, FIXTURE);
+        assert!(
+            Removal::read(FIXTURE)
+                .unwrap()
+                .names()
+                .eq(["n.a", "n.b", "ü"])
+        );
     }
 
     #[test]

@@ -3,8 +3,8 @@
 //! The rules are part of the meaning of a log, so a new program must not simply apply a log by new ones. While
 //! a cluster is upgraded node by node, some nodes run the old program and some the new one, and their states
 //! must not diverge. Therefore a command in the log, [`Command::UseRules`](crate::Command::UseRules), states
-//! from where on newer rules hold; its proposer knows that every member has them. A node proposes the latest at
-//! its start. The rules in force are part of the replicated state: an extra record, which is part of snapshots.
+//! from where on newer rules hold; its proposer knows that every member has them. A node proposes [`START_RULES`]
+//! at its start. The rules in force are part of the replicated state: an extra record, which is part of snapshots.
 //!
 //! | rules | meaning |
 //! |---|---|
@@ -14,6 +14,7 @@
 //! | 4 | a change can have [terms](crate::edit), such as the revision that its name must have |
 //! | 5 | names can have [leases](crate::lease), and the state has [health marks](crate::health) |
 //! | 6 | a leased name has a fencing token; each client has a share of the leased names; a revocation can have a condition |
+//! | 7 | commands can form a [chain](crate::Command::Chain); a large removal can have [packed names](crate::Command::RemovePacked) |
 //!
 //! Raft's own records of node ids use the same number.
 
@@ -23,7 +24,10 @@ use crate::format::Reader;
 use crate::model::{Entry, Revision};
 
 /// The latest rules that this version knows.
-pub const RULES: u32 = 6;
+pub const RULES: u32 = 7;
+
+/// The latest rules that the last release knows. Later ones must wait until all members know them.
+pub const START_RULES: u32 = 6;
 
 /// The rules from which on the registry knows the order in which names were created.
 pub const ORDER_RULES: u32 = 2;
@@ -131,7 +135,7 @@ mod tests {
         let error = InForce::from_record(Some(&record)).unwrap_err();
         assert!(matches!(
             error,
-            StoreError::NewerRules { found: 7, known: 6 }
+            StoreError::NewerRules { found: 8, known: 7 }
         ));
     }
 }

@@ -6,11 +6,12 @@
 
 use std::fmt;
 
-use hearth_records::sums::{Sums, entry_hash, extra_hash};
+use hearth_records::sums::{Sums, entry_hash, extra_hash, packed_hash};
 
 use crate::error::StoreError;
 use crate::format::{self, Reader};
 use crate::model::Entry;
+use crate::store::StoredEntry;
 
 /// A sum over all entries and extra records. The order in which they are added does not matter, and each of
 /// them can be subtracted again.
@@ -42,6 +43,33 @@ impl Summary {
     pub fn remove_entry(&mut self, name: &str, entry: &Entry) {
         self.entry_count = self.entry_count.wrapping_sub(1);
         self.hash.0 = self.hash.0.wrapping_sub(entry_hash(name, entry));
+    }
+
+    /// Adds an entry of a scan.
+    pub(crate) fn add_stored(
+        &mut self,
+        name: &str,
+        entry: &StoredEntry<'_>,
+    ) -> Result<(), StoreError> {
+        let hash = match entry.packed()? {
+            Some(packed) => packed_hash(name, &packed.entry),
+            None => entry_hash(name, &entry.read()?),
+        };
+        self.entry_count = self.entry_count.wrapping_add(1);
+        self.hash.0 = self.hash.0.wrapping_add(hash);
+        Ok(())
+    }
+
+    /// Adds the entries of another summary.
+    pub(crate) fn add_entries(&mut self, other: Self) {
+        self.entry_count = self.entry_count.wrapping_add(other.entry_count);
+        self.hash.0 = self.hash.0.wrapping_add(other.hash.0);
+    }
+
+    /// Subtracts the entries of another summary.
+    pub(crate) fn remove_entries(&mut self, other: Self) {
+        self.entry_count = self.entry_count.wrapping_sub(other.entry_count);
+        self.hash.0 = self.hash.0.wrapping_sub(other.hash.0);
     }
 
     /// Adds an extra record.

@@ -42,8 +42,8 @@ const NO_METHODS: [&str; 14] = [
 fn patterns_of(random: &mut SmallRng) -> String {
     let count = *[45, 190, 1_000, 5_000].choose(random).unwrap_or(&45);
     match random.random_range(0..16) {
-        0 => r"x(a*)*\1b".to_owned(),
-        1 => r"(a*)*\1b".to_owned(),
+        0 => r"x(a*)*\1(?=b)".to_owned(),
+        1 => r"(a*)*\1(?=b)".to_owned(),
         2 => "[ab]*a[ab]{2000}c".to_owned(),
         3 => "[ab]*a[ab]{50000}c".to_owned(),
         4 => format!("{}a{}", "(".repeat(count), ")".repeat(count)),

@@ -24,7 +24,7 @@ const NAME: &str = "large";
 /// The length of the longest URI, in bytes: with its name, a registration is just below the default limit.
 const URI_LEN_MAX: usize = (1 << 20) - 100;
 
-/// The number of registrations in one message. Each is durable before the next one is made.
+/// The number of registrations in one message.
 const BATCH: std::ops::Range<usize> = 50..250;
 
 /// The longest time that a client waits for the answer to a message.
@@ -149,7 +149,7 @@ async fn work(number: u32, stage: Arc<Stage>, families: Arc<Slots>) -> crate::Re
     Ok(())
 }
 
-/// Registers 50 to 249 names in one message and lists them. Returns their number.
+/// Registers 50 to 249 names in one message and lists them. Half of the messages fail midway, at a name that they repeat. Returns their number.
 async fn many(
     client: &mut Client,
     families: &Slots,
@@ -159,8 +159,16 @@ async fn many(
 ) -> usize {
     let prefix = format!("{NAME}.{family}.{id}-");
     let count = random.random_range(BATCH);
-    let entries = (0..count).map(|n| (format!("{prefix}{n}"), plain(format!("PYRO:o{n}@h:1"))));
-    if client.register_all(entries.collect()).await > 0 {
+    let fails_at = random
+        .random_ratio(1, 2)
+        .then(|| random.random_range(1..count));
+    let name = |n| format!("{prefix}{}", if Some(n) == fails_at { 0 } else { n });
+    let entries = (0..count).map(|n| (name(n), plain(format!("PYRO:o{n}@h:1"))));
+    if client
+        .register_all(entries.collect(), fails_at.is_some())
+        .await
+        > 0
+    {
         families.lost(family);
     }
     client.perform(Action::List { prefix }).await;

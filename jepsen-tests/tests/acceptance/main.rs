@@ -8,6 +8,7 @@
 // A panic in a helper fails its test, as it should.
 #![allow(clippy::unwrap_used)]
 
+mod bulk;
 mod discovery;
 mod failover;
 mod learner;

@@ -80,7 +80,7 @@ async fn a_rolling_restart_fails_no_call() {
 }
 
 /// Returns `new` with the programs of the last release.
-fn of_last_release(new: &Settings) -> Settings {
+pub(crate) fn of_last_release(new: &Settings) -> Settings {
     let mut old = new.clone();
     old.programs = hearth_test_support::last_release();
     old

@@ -94,10 +94,15 @@ fn checksum(version: u8, payload: &[u8]) -> u32 {
 /// Returns the layout of an entry: the first one that can hold it, so that equal entries have equal bytes.
 #[inline]
 pub fn entry_version(entry: &Entry) -> u8 {
-    match entry.owner {
-        Some(_) => 3,
-        None if entry.revision.position == 0 && entry.created == entry.revision => 1,
-        None => 2,
+    version_for(entry.revision, entry.created, entry.owner.is_some())
+}
+
+#[inline]
+pub(crate) fn version_for(revision: Revision, created: Revision, has_owner: bool) -> u8 {
+    match has_owner {
+        true => 3,
+        false if revision.position == 0 && created == revision => 1,
+        false => 2,
     }
 }
 
@@ -145,7 +150,7 @@ impl<'a> PackedEntry<'a> {
 #[inline]
 pub fn entry_len(entry: &Entry) -> usize {
     let tags: usize = entry.tags.iter().map(|tag| 4 + tag.len()).sum();
-    let revisions = if entry_version(entry) == 1 { 8 } else { 24 };
+    let revisions = revisions_len(entry_version(entry));
     let owner = entry.owner.as_ref().map_or(0, |owner| 4 + owner.len());
     revisions + 4 + entry.uri.len() + 4 + tags + owner
 }
@@ -222,10 +227,15 @@ impl<'a> EntryRef<'a> {
         })
     }
 
+    /// Returns the bytes of each tag.
+    #[inline]
+    pub fn tags(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        tags_in(self.tags, self.tag_count)
+    }
+
     /// Returns an entry that owns its texts.
     pub fn into_owned(self) -> Entry {
-        let mut reader = Reader(self.tags);
-        let tags = (0..self.tag_count).map_while(|_| reader.text().ok());
+        let tags = self.tags().map_while(|tag| str::from_utf8(tag).ok());
         Entry {
             uri: self.uri.to_owned(),
             tags: tags.map(str::to_owned).collect(),
@@ -234,6 +244,68 @@ impl<'a> EntryRef<'a> {
             owner: self.owner.map(str::to_owned),
         }
     }
+}
+
+/// Returns the URI and the tags of an entry in this layout. It must have been validated, because tags that are not asked
+/// for are not read.
+#[inline]
+pub fn read_texts(version: u8, entry: &[u8]) -> Result<(&str, impl Iterator<Item = &str>), String> {
+    let mut reader = Reader(entry);
+    reader.take(revisions_len(version))?;
+    let (uri, tag_count) = (reader.text()?, reader.u32()?);
+    Ok((uri, (0..tag_count).map_while(move |_| reader.text().ok())))
+}
+
+/// What a list needs to know of an entry.
+#[derive(Debug, Clone, Copy)]
+pub struct Outline<'a> {
+    /// See [`Entry::created`].
+    pub created: Revision,
+    /// Bytes of the URI and of all tags.
+    pub texts_len: usize,
+    /// Number of tags.
+    pub tag_count: usize,
+    /// Each tag behind its length, and what follows.
+    tags: &'a [u8],
+}
+
+impl<'a> Outline<'a> {
+    /// Reads an entry in this layout, without validating its texts.
+    #[inline]
+    pub fn read(version: u8, entry: &'a [u8]) -> Result<Self, String> {
+        let mut reader = Reader(entry);
+        let created = match version {
+            1 => Revision::new(reader.u64()?, 0),
+            _ => reader.revision().and_then(|_| reader.revision())?,
+        };
+        let (mut texts_len, tag_count) = (reader.bytes()?.len(), reader.u32()? as usize);
+        let tags = reader.0;
+        for _ in 0..tag_count {
+            texts_len += reader.bytes()?.len();
+        }
+        Ok(Self {
+            created,
+            texts_len,
+            tag_count,
+            tags,
+        })
+    }
+
+    /// Returns the bytes of each tag.
+    #[inline]
+    pub fn tags(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        tags_in(self.tags, self.tag_count)
+    }
+}
+
+#[inline]
+fn tags_in(bytes: &[u8], count: usize) -> impl Iterator<Item = &[u8]> {
+    let mut reader = Reader(bytes);
+    (0..count).map_while(move |_| reader.bytes().ok())
+}
+
+const fn revisions_len(version: u8) -> usize {
+    if version == 1 { 8 } else { 24 }
 }
 
 /// Reads an entry in this layout.
@@ -270,6 +342,7 @@ impl<'a> Reader<'a> {
         Ok(head)
     }
 
+    #[inline]
     fn array<const N: usize>(&mut self) -> Result<[u8; N], String> {
         let Some((head, rest)) = self.0.split_first_chunk::<N>() else {
             return Err(format!("it ends {} bytes early", N - self.0.len()));

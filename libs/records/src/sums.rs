@@ -4,8 +4,8 @@ use std::hash::Hasher;
 
 use siphasher::sip128::{Hasher128, SipHasher24};
 
-use crate::format::{self, Reader};
-use crate::model::Entry;
+use crate::format::{self, EntryRef, Reader};
+use crate::model::{Entry, Revision};
 
 /// Counts and hash of a state, as they are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -39,24 +39,46 @@ impl Sums {
 /// Returns the hash of an entry. Each text is fed with its length, so that no two entries feed the same bytes.
 /// Fields that a layout omits are omitted here, too, so that an entry counts as it did before the later layouts.
 pub fn entry_hash(name: &str, entry: &Entry) -> u128 {
+    let (owner, tags) = (entry.owner.as_deref(), entry.tags.iter());
+    let revisions = [entry.revision, entry.created];
+    hash_of(
+        name,
+        &entry.uri,
+        revisions,
+        owner,
+        tags.map(String::as_bytes),
+    )
+}
+
+/// Returns [`entry_hash`] of an entry that is not unpacked.
+pub fn packed_hash(name: &str, entry: &EntryRef<'_>) -> u128 {
+    let revisions = [entry.revision, entry.created];
+    hash_of(name, entry.uri, revisions, entry.owner, entry.tags())
+}
+
+fn hash_of<'a>(
+    name: &str,
+    uri: &str,
+    [revision, created]: [Revision; 2],
+    owner: Option<&str>,
+    tags: impl Iterator<Item = &'a [u8]>,
+) -> u128 {
     let mut hasher = SipHasher24::new();
-    let is_first = format::entry_version(entry) == 1;
-    if let Some(owner) = &entry.owner {
+    let is_first = format::version_for(revision, created, owner.is_some()) == 1;
+    if let Some(owner) = owner {
         hasher.write(b"O");
         feed(&mut hasher, owner.as_bytes());
     }
     hasher.write(if is_first { b"e" } else { b"E" });
     feed(&mut hasher, name.as_bytes());
-    feed(&mut hasher, entry.uri.as_bytes());
-    hasher.write(&entry.revision.index.to_le_bytes());
+    feed(&mut hasher, uri.as_bytes());
+    hasher.write(&revision.index.to_le_bytes());
     if !is_first {
-        hasher.write(&entry.revision.position.to_le_bytes());
-        hasher.write(&entry.created.index.to_le_bytes());
-        hasher.write(&entry.created.position.to_le_bytes());
+        hasher.write(&revision.position.to_le_bytes());
+        hasher.write(&created.index.to_le_bytes());
+        hasher.write(&created.position.to_le_bytes());
     }
-    for tag in &entry.tags {
-        feed(&mut hasher, tag.as_bytes());
-    }
+    tags.for_each(|tag| feed(&mut hasher, tag));
     hasher.finish128().as_u128()
 }
 

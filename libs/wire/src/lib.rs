@@ -28,6 +28,6 @@ pub use family::Family;
 pub use frame::{Flags, Frame, MessageType};
 pub use limits::Limits;
 pub use naming_error::NamingErrorKind;
-pub use serializer::{Dialect, Serializer};
+pub use serializer::{Dialect, DictItems, Serializer};
 pub use uri::Uri;
 pub use value::Value;

@@ -102,6 +102,8 @@ pub(crate) struct Service {
     event_reads: Turns,
     /// One undo runs at a time, because it holds all names of its removal.
     undos: Turns,
+    preparations: names::preparation::Preparations,
+    rules_attempt: cluster::rules::RulesAttempt,
     streams: Shares,
     /// Held while a lease with many names is revoked, so that renewals pass between such entries of the log.
     large_revocation: tokio::sync::Mutex<()>,
@@ -145,6 +147,8 @@ impl Service {
             page_patterns: Turns::new(names::pages::TURN_COUNT - 1),
             event_reads: Turns::new(watch::events::TURN_COUNT),
             undos: Turns::new(1),
+            preparations: names::preparation::Preparations::default(),
+            rules_attempt: cluster::rules::RulesAttempt::default(),
             streams: Shares::new(
                 watch::events::STREAM_COUNT_MAX,
                 watch::events::STREAM_SHARE_MAX,

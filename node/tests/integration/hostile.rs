@@ -387,7 +387,7 @@ const METHODS: [(&str, &[&str]); 5] = [
 /// Returns a value that a method may not expect. No text in it is a name of another client, or a prefix of one.
 fn hostile_value(rng: &mut SmallRng) -> Value {
     let patterns = [
-        r"hostile\.x(a*)*\1b",
+        r"hostile\.x(a*)*\1(?=b)",
         r"hostile\.[ab]*a[ab]{2000}c",
         r"hostile\.(?:a?){2000}a{2000}",
         r"hostile\.(",

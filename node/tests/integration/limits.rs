@@ -189,7 +189,7 @@ fn a_pattern_that_explodes_on_every_name_holds_up_nobody() {
     std::thread::scope(|scope| {
         let is_done = &is_done;
         let removing = scope.spawn(move || {
-            let regex = vec![("regex", Value::from(r"x(a*)*\1b"))];
+            let regex = vec![("regex", Value::from(r"x(a*)*\1(?=b)"))];
             let removed = client.call("remove", vec![], regex);
             is_done.store(true, Ordering::Release);
             removed

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import math
 import os
 import threading
@@ -34,9 +33,8 @@ _REVOKE_TIMEOUT = 5.0
 #: Seconds before a step that has failed is repeated.
 PAUSE = 0.2
 CONFLICT = "conflict: "
-#: The batches that register many names at the same time, and the names for which one is worth its connection. A node
-#: syncs each call of a batch to ``Hearth.Registry`` by itself, but those of several connections together.
-_BATCH_COUNT_MAX, _BATCH_LEN_MIN = 4, 8
+#: The names from which they are registered in batches, and the most in one batch.
+_BATCH_LEN_MIN, _BATCH_LEN_MAX = 8, 1000
 #: The names that a message lists at most.
 _LISTED_COUNT_MAX = 8
 
@@ -199,17 +197,11 @@ class Claim:
     def _put(self, names: Sequence[str], if_revision: str | None, timeout: float) -> Record:
         """Registers names under its lease, and returns the record of the first."""
         records: dict[str, Record] = {}
-
-        def send(some: Sequence[str]) -> None:
+        for start in range(0, len(names) - _BATCH_LEN_MIN + 1, _BATCH_LEN_MAX):
+            some = names[start : start + _BATCH_LEN_MAX]
             batch: list[Any] = [("register", (*self._entries[name], self.lease, if_revision), {}) for name in some]
             with ignoring(Exception):
                 records.update(zip(some, self._write(self._search(0, self.is_closed), BATCH, *batch)))
-
-        if count := min(len(names) // _BATCH_LEN_MIN, _BATCH_COUNT_MAX):
-            others = [threads.start(self.name, functools.partial(send, names[it::count])) for it in range(1, count)]
-            send(names[::count])
-            for thread in others:
-                thread.join()
         # The limits of a node may refuse a batch. A single call also raises the error that a name has caused.
         for name in names:
             if name not in records:

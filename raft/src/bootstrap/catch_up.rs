@@ -10,21 +10,21 @@ use crate::node::Node;
 use crate::read::Reads;
 use crate::rpc::{LinkState, Strangers};
 use crate::store::Raft;
-use hearth_storage::{Command, RULES};
+use hearth_storage::{Command, START_RULES};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time after which a start that still waits logs what it waits for.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The longest time that a start waits for the newest rules of the registry.
+/// The longest time that a start waits for its rules of the registry.
 const RULES_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Services {
-    /// Puts the newest [rules](hearth_storage::rules) in force. No member needs to be asked, because each release that
+    /// Puts [`START_RULES`] in force. No member needs to be asked, because each release that
     /// speaks this one's protocol has them. Newer ones must wait until all members have their release.
     pub(crate) async fn use_rules(&self, deadline: Instant) -> Result<(), WriteError> {
-        let (command, mut claim) = (Command::UseRules { rules: RULES }, self.disk.claim());
+        let (command, mut claim) = (Command::UseRules { rules: START_RULES }, self.disk.claim());
         self.disk
             .admits_within(&command, &mut claim)
             .map_err(WriteError::DiskFull)?;
@@ -45,11 +45,11 @@ pub(super) async fn take_part(
         // The node keeps running, so that it can tell its clients and its operator why it does not serve.
         _ = services.divergence.0.wait() => return Ok(()),
     };
-    if has_majority && core.registry.rules()? < RULES {
+    if has_majority && core.registry.rules()? < START_RULES {
         // If this fails, as on a full disk, the first write that needs the rules tries again.
         let deadline = Instant::now() + RULES_TIMEOUT;
         if let Err(error) = services.use_rules(deadline).await {
-            tracing::debug!(%error, "the newest rules of the registry are not in force yet");
+            tracing::debug!(%error, "the usual rules of the registry are not in force yet");
         }
     }
     Ok(())

@@ -56,7 +56,9 @@ impl Claim<'_> {
         free: u64,
     ) -> Result<(), u64> {
         let name_count = match command {
-            Command::RemovePrefix { .. } | Command::RemoveRegex { .. } => ANY_COUNT,
+            Command::RemovePrefix { .. }
+            | Command::RemoveRegex { .. }
+            | Command::RemovePacked { .. } => ANY_COUNT,
             Command::RemoveListed { names, .. } | Command::RemoveOwn { names, .. } => {
                 names.len() as u64
             }

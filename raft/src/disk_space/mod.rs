@@ -32,6 +32,7 @@ mod disk;
 mod levels;
 mod watch;
 
+pub(crate) use claims::Claim;
 pub(crate) use disk::Disk;
 pub(crate) use watch::start;
 

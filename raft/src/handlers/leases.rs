@@ -38,7 +38,7 @@ const EXPIRY_COUNT_MAX: usize = 2048;
 
 /// Maximum number of names that one such command removes, unless a single lease has more. Renewals and reads wait while
 /// it is applied.
-const EXPIRY_NAME_COUNT_MAX: u64 = 10_000;
+const EXPIRY_NAME_COUNT_MAX: u64 = 1000;
 
 const NOT_LEADING: &str = "the leader has changed";
 

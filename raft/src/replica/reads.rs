@@ -6,7 +6,7 @@ use crate::store::saved_state::SavedState;
 use hearth_storage::removed::Removed;
 use hearth_storage::{
     Answer, Bounds, Entries, Event, EventId, Events, Filter, FoundPage, ListRefusal, Name, Pattern,
-    Query, Revision, Selection, StoreError,
+    Query, RemovalPart, Revision, Selection, StoreError,
 };
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -170,7 +170,7 @@ impl Replica {
 
     /// Returns the names in this node's own copy that match `pattern`, and the revision up to which they are complete,
     /// for [`hearth_storage::Command::RemoveListed`]. If `since` is given, only names that were created after it are
-    /// returned. Blocks on the disk.
+    /// returned. [`hearth_storage::Registry::matching`] explains `prefixes`. Blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`]. The inner error says which of the
@@ -179,14 +179,32 @@ impl Replica {
         &self,
         pattern: &Pattern,
         since: Option<Revision>,
+        prefixes: &mut Vec<String>,
         bounds: Bounds<'_>,
     ) -> Result<Result<(Vec<Name>, Revision), ListRefusal>, StoreError> {
         let open = self.shared.storage()?;
         // Read the revision before the names: the state may be newer by the time the names are read, and a
         // revision that is too old is safe.
         let (applied, _) = report::applied(&open.registry)?;
-        let names = open.registry.matching(pattern, since, bounds)?;
+        let names = open.registry.matching(pattern, since, prefixes, bounds)?;
         Ok(names.map(|names| (names, Revision::end_of(applied))))
+    }
+
+    /// Returns the number of names of a part in this node's own copy, up to `count_max`. Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
+    pub fn count_upto(&self, part: &RemovalPart, count_max: usize) -> Result<usize, StoreError> {
+        self.shared.storage()?.registry.count_upto(part, count_max)
+    }
+
+    /// Does the long work for a part of a large removal before that is proposed, so that no read or write of this node
+    /// waits for it. Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
+    pub fn prepare_removal(&self, part: RemovalPart) -> Result<(), StoreError> {
+        self.shared.storage()?.registry.prepare_removal(part)
     }
 
     /// Returns the version of the [rules](hearth_storage::rules) by which this node applies the next command.

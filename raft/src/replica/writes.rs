@@ -4,23 +4,50 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use hearth_storage::{
-    Answer, Command, Entry, ORDER_RULES, Query, RULES, Refusal, Reply, StoreError, Term,
+    Answer, Command, Entry, ORDER_RULES, Query, RULES, Refusal, Reply, Revision, START_RULES,
+    StoreError, Term,
 };
 
 use super::{Replica, not_proposed};
 use crate::cluster_id::{clock, revision_base};
+use crate::disk_space::Claim;
 use crate::error::WriteError;
 use crate::store::receipts::Receipt;
-use crate::write::Placed;
+use crate::write::{Placed, Wishes};
 
 /// Returns the rules that must be in force before a command is proposed. A nearly full disk admits only removals, and so
 /// no newer rules. Removals therefore need only what their meaning depends on.
 fn rules_for(command: &Command) -> u32 {
     match command {
+        Command::Chain { .. } | Command::RemovePacked { .. } => RULES,
         Command::RemoveListed { .. } => ORDER_RULES,
         _ if command.is_removal() => 0,
-        _ => RULES,
+        _ => START_RULES,
     }
+}
+
+/// What a command has done.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Applied {
+    /// Its reply.
+    pub reply: Reply,
+    /// Its revision. That is unknown if the command was proposed twice, and reached this node inside a snapshot.
+    pub place: Option<Revision>,
+    /// If it was asked for, the entry that a registration wrote, whatever has happened to the name since.
+    pub entry: Option<Entry>,
+}
+
+/// Returns the name and the entry of a registration, without its revisions.
+fn draft_of(command: &Command) -> Option<(String, Entry)> {
+    let (name, uri, tags) = command.registration()?;
+    let entry = Entry {
+        uri: uri.to_owned(),
+        tags: tags.clone(),
+        revision: Revision::default(),
+        created: Revision::default(),
+        owner: command.owner().map(str::to_owned),
+    };
+    Some((name.to_owned(), entry))
 }
 
 impl Replica {
@@ -63,41 +90,115 @@ impl Replica {
         command: Command,
         deadline: Instant,
     ) -> Result<Result<Entry, Refusal>, WriteError> {
-        let written = self.register_one(command, deadline).await;
-        written.inspect_err(|error| self.shared.failed_writes.add(error))
+        if command.registration().is_none() {
+            return Err(not_proposed("the command registers no name"));
+        }
+        let (mut applied, error) = self
+            .write_until_refusal(vec![command], true, deadline)
+            .await;
+        match applied.pop() {
+            Some(Applied {
+                entry: Some(entry), ..
+            }) => Ok(Ok(entry)),
+            Some(Applied {
+                reply: Reply::Refused(refusal),
+                ..
+            }) => Ok(Err(refusal)),
+            _ => Err(error.unwrap_or_else(|| WriteError::Unknown("the reply was lost".to_owned()))),
+        }
     }
 
-    async fn register_one(
+    /// Applies commands as [`Self::write_all`] does, but none behind the first that is refused. Under the latest
+    /// [rules](Self::rules) that takes no further log entries. Registrations tell their entries if `wants_entries`, with
+    /// the errors of [`Self::register`].
+    pub async fn write_until_refusal(
         &self,
-        command: Command,
+        mut commands: Vec<Command>,
+        wants_entries: bool,
         deadline: Instant,
-    ) -> Result<Result<Entry, Refusal>, WriteError> {
-        let Some((name, uri, tags)) = command.registration() else {
-            return Err(not_proposed("the command registers no name"));
+    ) -> (Vec<Applied>, Option<WriteError>) {
+        let (services, mut applied) = (&self.shared.services, Vec::with_capacity(commands.len()));
+        let writing = async {
+            let mut claim = services.disk.claim();
+            let beyond = self.admit_all(&mut commands, &mut claim, deadline).await?;
+            let wishes = Wishes {
+                chains: self.rules().map_err(not_proposed)? >= RULES,
+                entries: wants_entries,
+            };
+            let drafts = commands.iter().filter(|_| wants_entries).map(draft_of);
+            let mut drafts = Vec::from_iter(drafts).into_iter();
+            let take = |reply: Reply, receipt: &Receipt, offset| {
+                let draft = drafts.next().flatten().filter(|_| reply == Reply::Done);
+                let entry = draft
+                    .map(|draft| self.complete(draft, receipt, offset))
+                    .transpose()?;
+                let place = receipt.place(offset);
+                applied.push(Applied {
+                    reply,
+                    place,
+                    entry,
+                });
+                Ok(())
+            };
+            services
+                .writer
+                .write_until_refusal(commands, wishes, deadline.into(), take)
+                .await?;
+            let is_refused = applied
+                .last()
+                .is_some_and(|it| matches!(it.reply, Reply::Refused(_)));
+            beyond.filter(|_| !is_refused).map_or(Ok(()), Err)
         };
-        let (name, uri, tags) = (name.to_owned(), uri.to_owned(), tags.clone());
-        let owner = command.owner().map(str::to_owned);
-        let receipt = Arc::<Receipt>::default();
-        let write = self.write_one(command, Some(Arc::clone(&receipt)), deadline);
-        if let Reply::Refused(refusal) = write.await? {
-            return Ok(Err(refusal));
+        let error = writing.await.err();
+        error
+            .iter()
+            .for_each(|error| self.shared.failed_writes.add(error));
+        (applied, error)
+    }
+
+    /// Makes commands ready to be proposed. Drops those for which the disk has no room, and returns their error.
+    pub(super) async fn admit_all(
+        &self,
+        commands: &mut Vec<Command>,
+        claim: &mut Claim<'_>,
+        deadline: Instant,
+    ) -> Result<Option<WriteError>, WriteError> {
+        let services = &self.shared.services;
+        services.check_writes().map_err(not_proposed)?;
+        let refused = commands.iter().enumerate().find_map(|(index, command)| {
+            let refused = services.disk.admits_within(command, claim).err();
+            refused.map(|reason| (index, WriteError::DiskFull(reason)))
+        });
+        if let Some((admitted_count, _)) = refused {
+            commands.truncate(admitted_count);
         }
+        for command in commands {
+            self.prepare(command, deadline).await?;
+        }
+        Ok(refused.map(|(_, error)| error))
+    }
+
+    /// Gives the entry of an applied registration its revisions.
+    fn complete(
+        &self,
+        (name, entry): (String, Entry),
+        receipt: &Receipt,
+        offset: u32,
+    ) -> Result<Entry, WriteError> {
         let unknown = |reason: &dyn std::fmt::Display| {
             WriteError::Unknown(format!(
                 "the name was registered, but this node cannot tell at which revision: {reason}"
             ))
         };
         let (revision, created) = receipt
-            .revisions(|| self.entry(name))
+            .revisions(offset, || self.entry(name))
             .map_err(|error| unknown(&error))?
             .ok_or_else(|| unknown(&"it has caught up by a snapshot meanwhile"))?;
-        Ok(Ok(Entry {
-            uri,
-            tags,
+        Ok(Entry {
             revision,
             created,
-            owner,
-        }))
+            ..entry
+        })
     }
 
     /// Waits until the rules that `command` needs are in force, and gives a registration with a lease the bounds of its token.
@@ -106,7 +207,13 @@ impl Replica {
         command: &mut Command,
         deadline: Instant,
     ) -> Result<(), WriteError> {
-        if self.rules().map_err(not_proposed)? < rules_for(command) {
+        let needed = rules_for(command);
+        if self.rules().map_err(not_proposed)? < needed {
+            if needed > START_RULES {
+                return Err(not_proposed(format!(
+                    "the command needs rules {needed}, which are not in force"
+                )));
+            }
             let written = Box::pin(self.shared.services.use_rules(deadline.into())).await;
             written.map_err(|error| match error {
                 // The command itself was not sent.

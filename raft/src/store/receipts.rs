@@ -22,12 +22,13 @@ pub(crate) type Number = (u64, u64);
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Receipts(Arc<Mutex<BTreeMap<Number, Arc<Receipt>>>>);
 
-/// What this node has learned about one command.
+/// What this node has learned about one group of commands.
 #[derive(Debug, Default)]
 pub(crate) struct Receipt {
-    /// The revision and the creation of the entry that this node's state machine wrote.
-    written: OnceLock<(Revision, Revision)>,
-    /// The place in the log at which the command was executed, if that is known.
+    /// For each command, the revision and the creation of the entry that this node's state machine wrote. Empty if the
+    /// caller does not want them.
+    written: Vec<OnceLock<(Revision, Revision)>>,
+    /// The place in the log at which the first command was executed, if that is known.
     place: OnceLock<Revision>,
 }
 
@@ -39,16 +40,19 @@ pub(crate) struct Filed {
 }
 
 impl Receipts {
-    /// Has the state machine fill in `receipt` when it executes the command with this number.
+    /// Has the state machine fill in `receipt` when it executes the group that begins with this number.
     pub(crate) fn file(&self, number: Number, receipt: Arc<Receipt>) -> Filed {
         self.0.lock().insert(number, receipt);
         let receipts = self.clone();
         Filed { receipts, number }
     }
 
-    /// Returns the receipt of the command with this number, if it has one.
-    pub(crate) fn get(&self, number: Number) -> Option<Arc<Receipt>> {
-        self.0.lock().get(&number).cloned()
+    /// Returns the receipt of the command with this number, if it has one, and the command's position in its group.
+    pub(crate) fn get(&self, (session, seq): Number) -> Option<(Arc<Receipt>, u32)> {
+        let receipts = self.0.lock();
+        let ((_, first), receipt) = receipts.range((session, 0)..=(session, seq)).next_back()?;
+        let offset = u32::try_from(seq - first).ok()?;
+        (offset == 0 || receipt.wants_entry(offset)).then(|| (Arc::clone(receipt), offset))
     }
 }
 
@@ -59,19 +63,32 @@ impl Drop for Filed {
 }
 
 impl Receipt {
-    /// Notes the entry that the command has left.
-    pub(crate) fn note_entry(&self, entry: &Entry) {
-        // A command is executed once.
-        let _ = self.written.set((entry.revision, entry.created));
+    /// Creates a receipt that also takes the entries of so many commands.
+    pub(crate) fn with_entries(count: usize) -> Self {
+        let written = vec![OnceLock::new(); count];
+        Self {
+            written,
+            ..Self::default()
+        }
     }
 
-    /// Notes the place at which the command was executed.
+    pub(crate) fn wants_entry(&self, offset: u32) -> bool {
+        (offset as usize) < self.written.len()
+    }
+
+    /// Notes the entry that a command has left, which must be wanted.
+    pub(crate) fn note_entry(&self, offset: u32, entry: &Entry) {
+        // A command is executed once.
+        let _ = self.written[offset as usize].set((entry.revision, entry.created));
+    }
+
+    /// Notes the place at which the first command was executed.
     pub(crate) fn note_place(&self, place: Revision) {
         // The state machine may have noted it before the writer.
         let _ = self.place.set(place);
     }
 
-    /// Returns the place of the command that is `offset` places behind this one in its group.
+    /// Returns the place of the command that is `offset` places behind the first.
     pub(crate) fn place(&self, offset: u32) -> Option<Revision> {
         let first = self.place.get()?;
         Some(Revision::new(first.index, first.position + offset))
@@ -85,12 +102,13 @@ impl Receipt {
     /// Those of `present`.
     pub(crate) fn revisions(
         &self,
+        offset: u32,
         present: impl FnOnce() -> Result<Option<Entry>, StoreError>,
     ) -> Result<Option<(Revision, Revision)>, StoreError> {
-        if let Some(&written) = self.written.get() {
+        if let Some(&written) = self.written.get(offset as usize).and_then(OnceLock::get) {
             return Ok(Some(written));
         }
-        let Some(&place) = self.place.get() else {
+        let Some(place) = self.place(offset) else {
             return Ok(None);
         };
         // An entry that has existed since then still has the creation that it had then.

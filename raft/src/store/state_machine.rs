@@ -344,12 +344,13 @@ impl StateMachine {
                 } else {
                     change.apply(revision, command)?
                 };
-                if let Some(receipt) = self.counters.receipts.get((*session, *seq)) {
-                    receipt.note_place(revision);
-                    if let Some((name, ..)) = command.registration()
+                if let Some((receipt, offset)) = self.counters.receipts.get((*session, *seq)) {
+                    receipt.note_place(Revision::new(revision.index, revision.position - offset));
+                    if receipt.wants_entry(offset)
+                        && let Some((name, ..)) = command.registration()
                         && let Some(entry) = change.entry(name)?
                     {
-                        receipt.note_entry(&entry);
+                        receipt.note_entry(offset, &entry);
                     }
                 }
                 self.sessions.executed(*session, *seq, reply.clone());
@@ -457,6 +458,7 @@ fn may_take_long(command: &Command) -> bool {
         Command::RemovePrefix { .. }
         | Command::RemoveRegex { .. }
         | Command::RemoveListed { .. }
+        | Command::RemovePacked { .. }
         | Command::Lease(
             LeaseCommand::Revoke { .. }
             | LeaseCommand::RevokeIfUnchanged { .. }

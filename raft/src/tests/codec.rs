@@ -457,3 +457,33 @@ fn the_bytes_of_tokens_and_shares_stay_as_they_are() {
     let refusal = Refusal::LeaseLimit(hearth_storage::LeaseLimit::ClientNamesLen(9));
     assert_eq!(encode_record(Reply::Refused(refusal)), [2, 2, 7, 4, 9]);
 }
+
+/// The commands of rules 7.
+#[test]
+fn the_bytes_of_chains_and_packed_names_stay_as_they_are() {
+    const SET: &[u8] =
+        b"\x03\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x62\x61\x10\x02\xcd\0\x10\xbc\x80\x01\
+        \x05\xc3\x6e\x10\x02\x03\0\0\0\0\0\0\0\x20\0\0\0\0\0\0\0\xfb\xd6\xda\xdc";
+    let set = hearth_storage::NameSet::from_bytes(SET).unwrap();
+    assert!(set.names_from(b"").eq(["n.a", "n.b", "ü"]));
+    let removal = Command::RemovePacked {
+        prefixes: vec!["p".to_owned()],
+        sets: vec![set],
+        prefix: "q".to_owned(),
+        as_of: Revision::new(5, 4),
+    };
+    let removal_bytes = [
+        &[2, 16, 1, 1, b'p', 1, SET.len() as u8],
+        SET,
+        &[1, b'q', 5, 4],
+    ]
+    .concat();
+    for (command, bytes) in [
+        (Command::Chain { count: 9 }, vec![2, 15, 9]),
+        (removal, removal_bytes),
+    ] {
+        assert_eq!(encode_record(&command), bytes);
+        assert!(command_len(&command) >= bytes.len() - 1);
+        assert_eq!(decode_record("a command", &bytes), Ok(command));
+    }
+}

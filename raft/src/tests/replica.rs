@@ -99,7 +99,7 @@ async fn entries_that_were_appended_and_not_applied_are_applied_before_it_serves
     let status = replica.status();
     // One more command activates newer rules.
     assert_eq!(status.command_count, 101);
-    assert_eq!(replica.rules().unwrap(), hearth_storage::RULES);
+    assert_eq!(replica.rules().unwrap(), hearth_storage::START_RULES);
     assert!(status.term > 1 && status.reads_are_local);
     replica.shutdown().await;
 }

@@ -79,6 +79,15 @@ pub(crate) enum Pace {
 /// inside a snapshot.
 pub(crate) type Placed = (Reply, Option<Revision>);
 
+/// The options of [`Writer::write_until_refusal`].
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Wishes {
+    /// True if the rules in force have [`Command::Chain`].
+    pub(crate) chains: bool,
+    /// True if the receipts must have the entries of registrations.
+    pub(crate) entries: bool,
+}
+
 const NO_MEMBER: &str = "this node is not a member of the cluster";
 
 /// The handle through which writes are submitted. Cheap to clone.
@@ -203,7 +212,7 @@ impl Writer {
         let mut replies = Vec::new();
         let mut commands = commands.into_iter().peekable();
         while commands.peek().is_some() {
-            let (group, len) = match next_group(&mut commands) {
+            let (group, len) = match next_group(&mut commands, |_| true) {
                 Ok(group) => group,
                 Err(error) => return (replies, Some(error)),
             };
@@ -218,6 +227,41 @@ impl Writer {
             }
         }
         (replies, None)
+    }
+
+    /// Applies commands exactly once and in order, up to the first that is refused. Passes each reply to `take`, with its
+    /// receipt and its position there. See [`crate::Replica::write_until_refusal`].
+    pub(crate) async fn write_until_refusal(
+        &self,
+        commands: Vec<Command>,
+        wishes: Wishes,
+        deadline: Instant,
+        mut take: impl FnMut(Reply, &Receipt, u32) -> Result<(), WriteError>,
+    ) -> Result<(), WriteError> {
+        let mut commands = commands.into_iter().peekable();
+        while commands.peek().is_some() {
+            let may_follow = |group: &[Command]| match wishes.chains {
+                true => group.len() + 1 < ENTRY_COMMANDS_MAX,
+                false => !group.last().is_some_and(Command::may_be_refused),
+            };
+            let (mut group, len) = next_group(&mut commands, may_follow)?;
+            let is_chain = wishes.chains && needs_chain(&group);
+            if is_chain {
+                let count = group.len() as u32;
+                group.insert(0, Command::Chain { count });
+            }
+            let entry_count = if wishes.entries { group.len() } else { 0 };
+            let receipt = Arc::new(Receipt::with_entries(entry_count));
+            let written = self.write_group(group, len, Some(Arc::clone(&receipt)), deadline);
+            for (offset, reply) in (0..).zip(written.await?).skip(is_chain.into()) {
+                let is_refused = matches!(reply, Reply::Refused(_));
+                take(reply, &receipt, offset)?;
+                if is_refused {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Applies a group of `len` bytes. Either all of its commands are applied, or the error is that of all.
@@ -363,12 +407,14 @@ fn check_len(command: &Command) -> Result<usize, WriteError> {
 }
 
 /// Takes the next commands, as many as go into one log entry: a single one of any length, or several that have at most
-/// [`ENTRY_LEN_MAX`] bytes together. Returns them with their length in bytes.
+/// [`ENTRY_LEN_MAX`] bytes together. Ends earlier where `may_follow` says so of the commands so far. Returns
+/// them with their length in bytes.
 ///
 /// # Errors
 /// The first command is too long.
 fn next_group(
     commands: &mut Peekable<impl Iterator<Item = Command>>,
+    may_follow: impl Fn(&[Command]) -> bool,
 ) -> Result<(Vec<Command>, usize), WriteError> {
     let mut group = Vec::new();
     let mut group_len = 0;
@@ -377,13 +423,20 @@ fn next_group(
         let fits = group.len() < ENTRY_COMMANDS_MAX && group_len + len <= ENTRY_LEN_MAX;
         if group.is_empty() {
             check_len(command)?;
-        } else if !fits {
+        } else if !fits || !may_follow(&group) {
             break;
         }
         group_len += len;
         group.extend(commands.next());
     }
     Ok((group, group_len))
+}
+
+/// Returns true if commands that must end at a refusal take fewer log entries with a [`Command::Chain`]: one before the
+/// last may be refused, or the last is a removal that would be refused for the names that the others create.
+pub fn needs_chain(commands: &[Command]) -> bool {
+    let is_listed = matches!(commands, [_, .., Command::RemoveListed { .. }]);
+    is_listed || commands.iter().rev().skip(1).any(Command::may_be_refused)
 }
 
 const STOPPING: &str = "this node is stopping";

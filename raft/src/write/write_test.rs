@@ -833,7 +833,7 @@ async fn the_place_of_a_command_is_known_only_if_it_is_in_one_log_entry() {
             created: first,
             owner: None,
         };
-        let revisions = receipt.revisions(|| Ok(Some(entry))).unwrap();
+        let revisions = receipt.revisions(0, || Ok(Some(entry))).unwrap();
         assert_eq!(revisions, is_known.then_some((place, first)), "{fate:?}");
         assert!(fake.shared.counters.receipts.get((session, seq)).is_none());
     }

@@ -17,7 +17,9 @@ use hearth_raft::{
     Bootstrap, ClusterChange, ClusterError, ClusterKeys, ClusterReply, Connection, Environment,
     Listener, Pending, Reader, Replica, ReplicaConfig, Role, Sockets, StorageLocation, Writer,
 };
-use hearth_storage::{Answer, Filter, Location, Query, RULES, Reply, RocksOptions, RocksStore};
+use hearth_storage::{
+    Answer, Filter, Location, Query, Reply, RocksOptions, RocksStore, START_RULES,
+};
 use hearth_test_support::reserved_addr;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -63,7 +65,7 @@ async fn newer_rules_come_into_force_on_every_node() {
     for id in [1, 2, 3, joined] {
         until("newer rules", || {
             let rules = cluster.node(id).rules().unwrap();
-            let in_force = (rules == RULES).then_some(());
+            let in_force = (rules == START_RULES).then_some(());
             std::future::ready(in_force.ok_or_else(|| format!("node {id}: {rules}")))
         })
         .await;

@@ -265,10 +265,17 @@ impl Change {
         Ok(Some(link))
     }
 
-    /// Drops the links of all names with this prefix.
-    pub(crate) fn unlink_prefix(&mut self, prefix: &str) -> Result<(), StoreError> {
+    /// Drops the links of the wanted names with this prefix.
+    pub(crate) fn unlink_among(
+        &mut self,
+        prefix: &str,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<(), StoreError> {
         for key in self.extras(&link_key(prefix)).keys() {
-            self.unlink(&read_name(key, LINK_PREFIX)?)?;
+            let name = read_name(key, LINK_PREFIX)?;
+            if is_wanted(&name) {
+                self.unlink(&name)?;
+            }
         }
         Ok(())
     }

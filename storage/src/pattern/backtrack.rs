@@ -1,38 +1,70 @@
-//! The backtracking engine, for patterns that look around or back. Like CPython's own engine, it tries one
+//! The backtracking engine, which runs any pattern. Like CPython's own engine, it tries one
 //! alternative after the other. Each step is counted, and nothing is kept on the stack of the thread.
 
-use icu_casemap::CaseMapper;
-use std::collections::HashMap;
+mod compile;
 
+use icu_casemap::CaseMapper;
+
+use self::compile::Compiler;
 use super::PatternError;
-use super::ast::{Alternatives, Anchor, ClassItem, Flags, Greed, Node};
-use super::emit::{WORD, class_text};
+use super::ast::{Alternatives, Greed};
 use super::steps::Steps;
 
-/// Steps for one instruction. A byte in the linear engine takes one.
-const INSTRUCTION_COST: u64 = 12;
+/// Steps for one instruction. A byte in the linear engine takes one, and so does a character in a repetition of one.
+const INSTRUCTION_COST: u64 = 3;
 
-/// Maximum number of alternatives and earlier values that are remembered, of 24 bytes each.
+/// Bytes that a search for one character passes in a step.
+const SEARCHED_PER_STEP: usize = 8;
+
+/// Maximum number of alternatives and earlier values that are remembered, of 32 bytes each.
 const MEMORY_COUNT_MAX: usize = 1_000_000;
-
-/// Maximum number of instructions of a compiled pattern. A pattern of 10,000 characters has a few for each.
-const PROGRAM_COUNT_MAX: usize = 200_000;
 
 /// The value of a register that holds nothing.
 const UNSET: usize = usize::MAX;
 
-/// A set of characters, as sorted ranges.
-type CharSet = Vec<(char, char)>;
+/// A set of characters.
+#[derive(Debug)]
+struct CharSet {
+    /// True for each ASCII character in the set.
+    ascii: [bool; 128],
+    /// Sorted.
+    ranges: Vec<(char, char)>,
+}
+
+impl CharSet {
+    fn new(ranges: Vec<(char, char)>) -> Self {
+        let ascii = std::array::from_fn(|code| contains(&ranges, char::from(code as u8)));
+        Self { ascii, ranges }
+    }
+
+    fn has(&self, c: char) -> bool {
+        let known = self.ascii.get(c as usize).copied();
+        known.unwrap_or_else(|| contains(&self.ranges, c))
+    }
+}
+
+/// A test of one character.
+#[derive(Debug, Clone, Copy)]
+enum One {
+    /// It is in this set.
+    Set(usize),
+    Char(char),
+    /// It is any character but a newline, or any at all.
+    Any {
+        newline: bool,
+    },
+}
 
 #[derive(Debug, Clone, Copy)]
 enum Instruction {
-    /// Matches one character of this set.
-    Set(usize),
     /// Matches one character.
-    Char(char),
-    /// Matches any character but a newline, or any at all.
-    Any {
-        newline: bool,
+    One(One),
+    /// Matches a repetition of one character, which needs only one step on the trail.
+    Many {
+        one: One,
+        min: usize,
+        max: usize,
+        greed: Greed,
     },
     /// Matches the start of the text, or of a line.
     Start {
@@ -134,6 +166,18 @@ pub(super) struct Memory {
 enum Step {
     /// Tries another alternative.
     Way { at: usize, position: usize },
+    /// Gives back a character of the greedy [`Instruction::Many`] at `at`, which must keep those before `floor`.
+    Fewer {
+        at: usize,
+        position: usize,
+        floor: usize,
+    },
+    /// Takes another character for the lazy [`Instruction::Many`] at `at`, which may take `left` more.
+    More {
+        at: usize,
+        position: usize,
+        left: usize,
+    },
     /// Restores the value that a register held.
     Was { register: usize, value: usize },
 }
@@ -243,6 +287,20 @@ impl Run<'_> {
                     (self.at, self.position) = (at, position);
                     return Ok(true);
                 }
+                Step::Fewer {
+                    at,
+                    position,
+                    floor,
+                } => {
+                    if self.give_back(at, position, floor, steps)? {
+                        return Ok(true);
+                    }
+                }
+                Step::More { at, position, left } => {
+                    if self.take_more(at, position, left)? {
+                        return Ok(true);
+                    }
+                }
                 Step::Was { register, value } => self.memory.registers[register] = value,
             }
             steps.take(1)?;
@@ -250,15 +308,112 @@ impl Run<'_> {
         Ok(false)
     }
 
-    /// Takes the next character if it `is_wanted`.
-    fn eat(&mut self, is_wanted: impl FnOnce(char) -> bool) -> Progress {
-        match self.next_char() {
-            Some(c) if is_wanted(c) => {
-                self.position += c.len_utf8();
-                Progress::Next
-            }
-            _ => Progress::Fails,
+    /// Takes the next character if it passes the test.
+    fn eat(&mut self, one: One) -> bool {
+        let next = self.next_char().filter(|&c| match one {
+            One::Set(set) => self.program.sets[set].has(c),
+            One::Char(wanted) => c == wanted,
+            One::Any { newline } => newline || c != '\n',
+        });
+        self.position += next.map_or(0, char::len_utf8);
+        next.is_some()
+    }
+
+    /// Takes up to `count_max` characters that pass the test, and returns their number.
+    fn eat_upto(
+        &mut self,
+        one: One,
+        count_max: usize,
+        steps: &mut Steps,
+    ) -> Result<usize, PatternError> {
+        let mut count = 0;
+        while count < count_max && self.eat(one) {
+            count += 1;
         }
+        steps.take(count as u64).map(|()| count)
+    }
+
+    /// Returns the character that the instruction at `at` matches, if it matches only one.
+    fn literal_at(&self, at: usize) -> Option<char> {
+        match self.program.code[at] {
+            Instruction::One(One::Char(c)) => Some(c),
+            _ => None,
+        }
+    }
+
+    fn many(
+        &mut self,
+        one: One,
+        (min, max): (usize, usize),
+        greed: Greed,
+        steps: &mut Steps,
+    ) -> Result<bool, PatternError> {
+        if self.eat_upto(one, min, steps)? < min {
+            return Ok(false);
+        }
+        let (at, floor, left) = (self.at, self.position, max - min);
+        match one {
+            _ if greed == Greed::Lazy => {
+                let position = floor;
+                return self
+                    .remember(Step::More { at, position, left })
+                    .map(|()| true);
+            }
+            One::Any { newline } if left >= self.text.len() => {
+                let rest = &self.text[floor..];
+                let len = if newline { None } else { rest.find('\n') }.unwrap_or(rest.len());
+                steps.take((len / SEARCHED_PER_STEP) as u64)?;
+                self.position += len;
+            }
+            _ => drop(self.eat_upto(one, left, steps)?),
+        }
+        if greed == Greed::Greedy && self.position > floor {
+            let position = self.position;
+            self.remember(Step::Fewer {
+                at,
+                position,
+                floor,
+            })?;
+        }
+        Ok(true)
+    }
+
+    /// Carries out [`Step::Fewer`]. Returns false if the rest of the pattern can begin at none of those characters.
+    fn give_back(
+        &mut self,
+        at: usize,
+        position: usize,
+        floor: usize,
+        steps: &mut Steps,
+    ) -> Result<bool, PatternError> {
+        let taken = &self.text[floor..position];
+        let len = match self.literal_at(at + 1) {
+            Some(c) => taken.rfind(c),
+            None => taken.char_indices().next_back().map(|(len, _)| len),
+        };
+        steps.take(((taken.len() - len.unwrap_or(0)) / SEARCHED_PER_STEP) as u64)?;
+        if let Some(len) = len {
+            let position = floor + len;
+            self.remember(Step::Fewer {
+                at,
+                position,
+                floor,
+            })?;
+            (self.at, self.position) = (at + 1, position);
+        }
+        Ok(len.is_some())
+    }
+
+    /// Carries out [`Step::More`]. Returns false if there is no such character.
+    fn take_more(&mut self, at: usize, position: usize, left: usize) -> Result<bool, PatternError> {
+        (self.at, self.position) = (at + 1, position);
+        let takes = left > 0
+            && matches!(self.program.code[at], Instruction::Many { one, .. } if self.eat(one));
+        if takes {
+            let (position, left) = (self.position, left - 1);
+            self.remember(Step::More { at, position, left })?;
+        }
+        Ok(takes)
     }
 
     fn step(&mut self, steps: &mut Steps) -> Result<Progress, PatternError> {
@@ -271,9 +426,13 @@ impl Run<'_> {
             }
         };
         Ok(match program.code[self.at] {
-            Instruction::Set(set) => self.eat(|c| contains(&program.sets[set], c)),
-            Instruction::Char(wanted) => self.eat(|c| c == wanted),
-            Instruction::Any { newline } => self.eat(|c| newline || c != '\n'),
+            Instruction::One(one) => holds(self.eat(one)),
+            Instruction::Many {
+                one,
+                min,
+                max,
+                greed,
+            } => holds(self.many(one, (min, max), greed, steps)?),
             Instruction::Start { lines } => {
                 holds(self.position == 0 || lines && self.previous_char() == Some('\n'))
             }
@@ -284,12 +443,23 @@ impl Run<'_> {
             Instruction::TextEnd => holds(self.position == self.text.len()),
             Instruction::Boundary { word, negated } => {
                 let word = &program.sets[word];
-                let is_word = |c: Option<char>| c.is_some_and(|c| contains(word, c));
+                let is_word = |c: Option<char>| c.is_some_and(|c| word.has(c));
                 let is_boundary = is_word(self.previous_char()) != is_word(self.next_char());
                 // In Python before 3.14, `\B` does not match in an empty text.
                 holds(is_boundary != negated && !(negated && self.text.is_empty()))
             }
-            Instruction::TryElse(at) => {
+            Instruction::TryElse(mut at) => {
+                // Branches that begin with another character are passed at once.
+                while self
+                    .literal_at(self.at + 1)
+                    .is_some_and(|c| self.next_char() != Some(c))
+                {
+                    steps.take(1)?;
+                    match program.code[at] {
+                        Instruction::TryElse(next) => (self.at, at) = (at, next),
+                        _ => return Ok(Progress::To(at)),
+                    }
+                }
                 let position = self.position;
                 self.remember(Step::Way { at, position })?;
                 Progress::Next
@@ -479,328 +649,4 @@ fn contains(set: &[(char, char)], c: char) -> bool {
         }
     })
     .is_ok()
-}
-
-/// A part that is still to be compiled. A list of these replaces the call stack, which a deep pattern must not
-/// exhaust.
-enum Task<'a> {
-    Node(&'a Node),
-    Emit(Instruction),
-    /// Emits a jump to the later position of `place`.
-    Leave {
-        place: usize,
-    },
-    /// Begins a branch. Emits `TryElse` unless it is the last one.
-    Branch {
-        last: bool,
-        next: usize,
-    },
-    /// Ends the round of a repetition.
-    EndRound {
-        number: usize,
-    },
-    /// Directs the instructions that lead to `place` here.
-    Join {
-        place: usize,
-    },
-}
-
-struct Compiler<'a> {
-    referenced: &'a [bool],
-    code: Vec<Instruction>,
-    sets: Vec<CharSet>,
-    repetitions: Vec<Repetition>,
-    register_count: usize,
-    todo: Vec<Task<'a>>,
-    /// For each place, the instructions that lead there.
-    leaving: Vec<Vec<usize>>,
-    /// Known sets, by the text of their class.
-    known: HashMap<String, usize>,
-}
-
-impl<'a> Compiler<'a> {
-    fn new(referenced: &'a [bool]) -> Self {
-        Self {
-            referenced,
-            code: Vec::new(),
-            sets: Vec::new(),
-            repetitions: Vec::new(),
-            register_count: 2 * referenced.len(),
-            todo: Vec::new(),
-            leaving: Vec::new(),
-            known: HashMap::new(),
-        }
-    }
-
-    fn compile(mut self, body: &'a Alternatives) -> Result<Program, PatternError> {
-        self.todo.push(Task::Emit(Instruction::Match));
-        self.alternatives(body);
-        while let Some(task) = self.todo.pop() {
-            if self.code.len() > PROGRAM_COUNT_MAX {
-                let text = format!("pattern has more than {PROGRAM_COUNT_MAX} parts");
-                return Err(PatternError::TooExpensive(text));
-            }
-            match task {
-                Task::Node(node) => self.node(node)?,
-                Task::Emit(instruction) => self.code.push(instruction),
-                Task::Leave { place } => {
-                    self.leaving[place].push(self.code.len());
-                    self.code.push(Instruction::Jump(0));
-                }
-                Task::Branch { last, next } => {
-                    self.arrive(next);
-                    if !last {
-                        self.leaving[next + 1].push(self.code.len());
-                        self.code.push(Instruction::TryElse(0));
-                    }
-                }
-                Task::Join { place } => self.arrive(place),
-                Task::EndRound { number } => {
-                    let round = self.repetitions[number].body - 2;
-                    self.code.push(Instruction::Jump(round));
-                    self.repetitions[number].exit = self.code.len();
-                }
-            }
-        }
-        Ok(Program {
-            code: self.code,
-            sets: self.sets,
-            repetitions: self.repetitions,
-            register_count: self.register_count,
-        })
-    }
-
-    fn place(&mut self) -> usize {
-        self.leaving.push(Vec::new());
-        self.leaving.len() - 1
-    }
-
-    /// Directs the instructions that lead to `place` here.
-    fn arrive(&mut self, place: usize) {
-        let here = self.code.len();
-        for at in std::mem::take(&mut self.leaving[place]) {
-            match &mut self.code[at] {
-                Instruction::Jump(to) | Instruction::TryElse(to) => *to = here,
-                Instruction::Test { no, .. } => *no = here,
-                Instruction::Look { end, .. } => *end = here,
-                _ => {}
-            }
-        }
-    }
-
-    fn registers(&mut self, count: usize) -> usize {
-        self.register_count += count;
-        self.register_count - count
-    }
-
-    fn sequence(&mut self, sequence: &'a [Node]) {
-        self.todo.extend(sequence.iter().rev().map(Task::Node));
-    }
-
-    fn alternatives(&mut self, alternatives: &'a Alternatives) {
-        let count = alternatives.sequences.len();
-        let end = self.place();
-        // The beginnings of the branches are consecutive places.
-        let first = self.leaving.len();
-        (0..count).for_each(|_| {
-            self.place();
-        });
-        self.todo.push(Task::Join { place: end });
-        for (index, sequence) in alternatives.sequences.iter().enumerate().rev() {
-            let last = index + 1 == count;
-            if !last {
-                self.todo.push(Task::Leave { place: end });
-            }
-            self.sequence(sequence);
-            let next = first + index;
-            self.todo.push(Task::Branch { last, next });
-        }
-    }
-
-    fn node(&mut self, node: &'a Node) -> Result<(), PatternError> {
-        match node {
-            Node::Literal(c, flags) => self.literal(*c, *flags)?,
-            Node::Any(flags) => self.code.push(Instruction::Any {
-                newline: flags.dot_all,
-            }),
-            Node::Class {
-                negated,
-                items,
-                flags,
-            } => {
-                let set = self.set(*negated, items, *flags)?;
-                self.code.push(Instruction::Set(set));
-            }
-            Node::Anchor(anchor, flags) => self.anchor(*anchor, *flags)?,
-            Node::Group(Some(number), body) if self.is_referenced(*number) => {
-                self.code.push(Instruction::Save(2 * number));
-                self.todo
-                    .push(Task::Emit(Instruction::Save(2 * number + 1)));
-                self.alternatives(body);
-            }
-            Node::Group(_, body) => self.alternatives(body),
-            Node::BackReference(group, flags) => {
-                let case = match (flags.ignore_case, flags.ascii) {
-                    (false, _) => Case::Counts,
-                    (true, true) => Case::Ascii,
-                    (true, false) => Case::Unicode,
-                };
-                let group = *group;
-                self.code.push(Instruction::BackReference { group, case });
-            }
-            Node::Conditional { group, yes, no, .. } => self.conditional(*group, yes, no),
-            Node::Look {
-                behind,
-                negated,
-                body,
-            } => {
-                let behind = behind.then_some(body.width.0);
-                self.look(behind, *negated, body);
-            }
-            Node::Atomic(body) => {
-                self.atomic();
-                self.alternatives(body);
-            }
-            Node::Repeat {
-                min,
-                max,
-                greed,
-                body,
-            } => self.repeat(*min, *max, *greed, body),
-        }
-        Ok(())
-    }
-
-    fn is_referenced(&self, group: usize) -> bool {
-        self.referenced.get(group).is_some_and(|is| *is)
-    }
-
-    fn literal(&mut self, c: u32, flags: Flags) -> Result<(), PatternError> {
-        let instruction = match char::from_u32(c) {
-            Some(c) if !flags.ignore_case => Instruction::Char(c),
-            // A lone surrogate becomes an empty set.
-            _ => Instruction::Set(self.set(false, &[ClassItem::Range(c, c)], flags)?),
-        };
-        self.code.push(instruction);
-        Ok(())
-    }
-
-    fn set(
-        &mut self,
-        negated: bool,
-        items: &[ClassItem],
-        flags: Flags,
-    ) -> Result<usize, PatternError> {
-        let text = class_text(negated, items, flags);
-        if let Some(&set) = self.known.get(&text) {
-            return Ok(set);
-        }
-        self.sets.push(char_set(&text)?);
-        let set = self.sets.len() - 1;
-        self.known.insert(text, set);
-        Ok(set)
-    }
-
-    fn anchor(&mut self, anchor: Anchor, flags: Flags) -> Result<(), PatternError> {
-        let lines = flags.multi_line;
-        let instruction = match anchor {
-            Anchor::LineStart => Instruction::Start { lines },
-            Anchor::TextStart => Instruction::Start { lines: false },
-            Anchor::LineEnd => Instruction::End { lines },
-            Anchor::TextEnd => Instruction::TextEnd,
-            Anchor::WordBoundary | Anchor::NotWordBoundary => {
-                let negated = anchor == Anchor::NotWordBoundary;
-                let flags = Flags {
-                    ascii: flags.ascii,
-                    ..Flags::default()
-                };
-                let word = self.set(false, &[WORD], flags)?;
-                Instruction::Boundary { word, negated }
-            }
-        };
-        self.code.push(instruction);
-        Ok(())
-    }
-
-    fn conditional(&mut self, group: usize, yes: &'a [Node], no: &'a [Node]) {
-        let (otherwise, end) = (self.place(), self.place());
-        self.leaving[otherwise].push(self.code.len());
-        self.code.push(Instruction::Test { group, no: 0 });
-        self.todo.push(Task::Join { place: end });
-        self.sequence(no);
-        self.todo.push(Task::Join { place: otherwise });
-        self.todo.push(Task::Leave { place: end });
-        self.sequence(yes);
-    }
-
-    fn look(&mut self, behind: Option<u64>, negated: bool, body: &'a Alternatives) {
-        let mark = self.registers(2);
-        let end = self.place();
-        self.leaving[end].push(self.code.len());
-        self.code.push(Instruction::Look {
-            mark,
-            behind,
-            negated,
-            end: 0,
-        });
-        self.todo.push(Task::Join { place: end });
-        self.todo
-            .push(Task::Emit(Instruction::Found { mark, negated }));
-        self.alternatives(body);
-    }
-
-    /// Makes the part that is compiled next atomic: the engine does not go back into it.
-    fn atomic(&mut self) {
-        let register = self.registers(1);
-        self.code.push(Instruction::Mark(register));
-        self.todo.push(Task::Emit(Instruction::Cut(register)));
-    }
-
-    fn repeat(&mut self, min: u32, max: Option<u32>, greed: Greed, body: &'a Node) {
-        // CPython's possessive repetition also never goes back into one of its rounds.
-        let possessive = greed == Greed::Possessive;
-        if possessive {
-            self.atomic();
-        }
-        let count = self.registers(2);
-        self.code.push(Instruction::Reset { count });
-        let number = self.repetitions.len();
-        self.code.push(Instruction::Round(number));
-        self.code.push(Instruction::Enter(number));
-        self.repetitions.push(Repetition {
-            min: min as usize,
-            max: max.map_or(usize::MAX, |max| max as usize),
-            lazy: greed == Greed::Lazy,
-            count,
-            body: self.code.len(),
-            exit: 0,
-        });
-        self.todo.push(Task::EndRound { number });
-        if possessive {
-            self.atomic();
-        }
-        self.todo.push(Task::Node(body));
-    }
-}
-
-/// Returns the characters of a class that [`class_text`] wrote.
-fn char_set(text: &str) -> Result<CharSet, PatternError> {
-    use regex_syntax::hir::{Class, HirKind};
-    let hir = regex_syntax::Parser::new()
-        .parse(text)
-        .map_err(|error| PatternError::TooExpensive(error.to_string()))?;
-    Ok(match hir.kind() {
-        HirKind::Class(Class::Unicode(class)) => class
-            .ranges()
-            .iter()
-            .map(|range| (range.start(), range.end()))
-            .collect(),
-        HirKind::Literal(literal) => std::str::from_utf8(&literal.0)
-            .unwrap_or_default()
-            .chars()
-            .map(|c| (c, c))
-            .collect(),
-        // The class is empty.
-        _ => Vec::new(),
-    })
 }

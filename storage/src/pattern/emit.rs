@@ -1,5 +1,5 @@
-//! Translation of a parsed pattern to the syntax of the `regex` crates, with Python's meaning. It is possible
-//! where the pattern does not look around or back, since the linear engine cannot. No text of the user is
+//! Translation of a parsed pattern to the syntax of the `regex` crates, with Python's meaning. The linear engine
+//! cannot look around or back, so such a part is written as one that matches at least as much. No text of the user is
 //! copied: every character is written as an escape of its code point, and every flag is resolved at the place
 //! where it matters.
 
@@ -7,23 +7,24 @@ use std::fmt::Write as _;
 
 use super::ast::{Alternatives, Anchor, Category, ClassItem, Flags, Greed, Node, node_width};
 
-/// Returns the pattern for the linear engine, anchored at the start of the text; `None` for a pattern that
-/// needs more than that: look-around, references, conditionals, atomic groups, possessive repetitions, word
-/// boundaries, or a `$` before further parts.
-pub(super) fn emit(body: &Alternatives) -> Option<String> {
+/// Returns the pattern for the linear engine, anchored at the start of the text, and true if it is exact.
+/// It may match more than the original if that has look-around, references, conditionals, atomic groups, possessive
+/// repetitions, word boundaries, or a `$` before further parts.
+pub(super) fn emit(body: &Alternatives) -> (String, bool) {
     let mut emitter = Emitter {
         out: String::from(r"\A(?:"),
         todo: vec![Task::Write(")")],
+        is_exact: true,
     };
     emitter.alternatives(body, true);
     while let Some(task) = emitter.todo.pop() {
         match task {
             Task::Write(text) => emitter.out.push_str(text),
             Task::Count(min, max) => emitter.count(min, max),
-            Task::Node(node, tail) => emitter.node(node, tail)?,
+            Task::Node(node, tail) => emitter.node(node, tail),
         }
     }
-    Some(emitter.out)
+    (emitter.out, emitter.is_exact)
 }
 
 /// A part that is still to be written. A list of these replaces the call stack, which a deep pattern must not
@@ -41,6 +42,7 @@ struct Emitter<'a> {
     out: String,
     /// The next task is at the end.
     todo: Vec<Task<'a>>,
+    is_exact: bool,
 }
 
 impl<'a> Emitter<'a> {
@@ -55,7 +57,7 @@ impl<'a> Emitter<'a> {
         }
     }
 
-    fn node(&mut self, node: &'a Node, tail: bool) -> Option<()> {
+    fn node(&mut self, node: &'a Node, tail: bool) {
         match node {
             Node::Literal(c, flags) => self.class(false, &[ClassItem::Range(*c, *c)], *flags),
             Node::Any(flags) if flags.dot_all => self.out.push_str("(?s:.)"),
@@ -65,20 +67,35 @@ impl<'a> Emitter<'a> {
                 items,
                 flags,
             } => self.class(*negated, items, *flags),
-            Node::Anchor(anchor, flags) => self.anchor(*anchor, *flags, tail)?,
+            Node::Anchor(anchor, flags) => self.anchor(*anchor, *flags, tail),
             Node::Group(_, body) => self.group(body, tail),
             Node::Repeat {
                 min,
                 max,
                 greed,
                 body,
-            } => self.repeat(*min, *max, *greed, body)?,
-            Node::BackReference(..)
-            | Node::Conditional { .. }
-            | Node::Look { .. }
-            | Node::Atomic(_) => return None,
+            } => self.repeat(*min, *max, *greed, body),
+            Node::BackReference(..) => self.loosely("(?s:.*)"),
+            Node::Look { .. } => self.loosely("(?:)"),
+            Node::Atomic(body) => {
+                self.is_exact = false;
+                self.group(body, false);
+            }
+            Node::Conditional { yes, no, .. } => {
+                self.loosely("(?:");
+                for (sequence, end) in [(no, ")"), (yes, "|")] {
+                    self.todo.push(Task::Write(end));
+                    let nodes = sequence.iter().rev();
+                    self.todo.extend(nodes.map(|node| Task::Node(node, false)));
+                }
+            }
         }
-        Some(())
+    }
+
+    /// Writes something that matches more than the original.
+    fn loosely(&mut self, text: &str) {
+        self.is_exact = false;
+        self.out.push_str(text);
     }
 
     fn group(&mut self, body: &'a Alternatives, tail: bool) {
@@ -95,10 +112,8 @@ impl<'a> Emitter<'a> {
         self.alternatives(body, tail);
     }
 
-    fn repeat(&mut self, min: u32, max: Option<u32>, greed: Greed, body: &'a Node) -> Option<()> {
-        if greed == Greed::Possessive {
-            return None;
-        }
+    fn repeat(&mut self, min: u32, max: Option<u32>, greed: Greed, body: &'a Node) {
+        self.is_exact &= greed != Greed::Possessive;
         self.out.push_str("(?:");
         // A repetition of a part without width: once is enough, and the engine accepts no more than that.
         if node_width(body, &[]) == (0, 0) {
@@ -111,7 +126,6 @@ impl<'a> Emitter<'a> {
             self.todo.push(Task::Count(min, max));
         }
         self.todo.push(Task::Node(body, false));
-        Some(())
     }
 
     fn count(&mut self, min: u32, max: Option<u32>) {
@@ -129,17 +143,19 @@ impl<'a> Emitter<'a> {
         }
     }
 
-    fn anchor(&mut self, anchor: Anchor, flags: Flags, tail: bool) -> Option<()> {
-        self.out.push_str(match anchor {
+    fn anchor(&mut self, anchor: Anchor, flags: Flags, tail: bool) {
+        let text = match anchor {
             Anchor::LineStart if flags.multi_line => "(?m:^)",
             Anchor::LineStart | Anchor::TextStart => r"\A",
             Anchor::LineEnd if flags.multi_line => "(?m:$)",
             Anchor::LineEnd if tail => r"(?:\n?\z)",
             Anchor::TextEnd => r"\z",
             // The engine's own `\b` defines words differently from Python.
-            Anchor::LineEnd | Anchor::WordBoundary | Anchor::NotWordBoundary => return None,
-        });
-        Some(())
+            Anchor::LineEnd | Anchor::WordBoundary | Anchor::NotWordBoundary => {
+                return self.loosely("(?:)");
+            }
+        };
+        self.out.push_str(text);
     }
 
     fn class(&mut self, negated: bool, items: &[ClassItem], flags: Flags) {
@@ -282,6 +298,6 @@ pub(super) fn literal_prefix(body: &Alternatives) -> (String, bool) {
     (prefix, true)
 }
 
-fn is_one_character(node: &Node) -> bool {
+pub(super) fn is_one_character(node: &Node) -> bool {
     matches!(node, Node::Literal(..) | Node::Any(_) | Node::Class { .. })
 }

@@ -1,4 +1,4 @@
-//! The linear engine, for patterns that do not look around. It runs a deterministic automaton that is built
+//! The linear engine. It runs a deterministic automaton that is built
 //! while it runs: each byte costs one step, or a multiple of the pattern's states where the automaton is not
 //! built yet.
 
@@ -34,11 +34,8 @@ pub(super) struct Linear {
 pub(super) type Cache = dfa::Cache;
 
 impl Linear {
-    /// Compiles the output of [`super::emit::emit`].
-    ///
-    /// # Errors
-    /// [`PatternError::TooExpensive`].
-    pub(super) fn new(pattern: &str) -> Result<Self, PatternError> {
+    /// Compiles the output of [`super::emit::emit`]. Returns `None` if it is too large or too deep.
+    pub(super) fn new(pattern: &str) -> Option<Self> {
         let syntax = syntax::Config::new().nest_limit(NEST_LIMIT);
         let nfa = thompson::Config::new()
             .nfa_size_limit(Some(PROGRAM_LEN_MAX))
@@ -51,9 +48,9 @@ impl Linear {
             .thompson(nfa)
             .configure(config)
             .build(pattern)
-            .map_err(|error| too_expensive(&error))?;
+            .ok()?;
         let state_count = dfa.get_nfa().states().len() as u64;
-        Ok(Self {
+        Some(Self {
             dfa,
             build_cost: STATE_COST * (state_count + 1),
         })
@@ -64,7 +61,8 @@ impl Linear {
         self.dfa.create_cache()
     }
 
-    /// Returns true if the pattern matches at the start of `text`.
+    /// Returns true if the pattern matches at the start of `text`. Adds the steps that go into building the automaton
+    /// to `built`.
     ///
     /// # Errors
     /// [`PatternError::TooExpensive`] when `steps` run out.
@@ -73,6 +71,7 @@ impl Linear {
         text: &str,
         cache: &mut Cache,
         steps: &mut Steps,
+        built: &mut u64,
     ) -> Result<bool, PatternError> {
         let dfa = &self.dfa;
         // This step is for the states that may have to be built at both ends.
@@ -81,16 +80,11 @@ impl Linear {
         let mut state = dfa
             .start_state_forward(cache, &input)
             .map_err(|error| too_expensive(&error))?;
-        for &byte in text.as_bytes() {
-            steps.take(1)?;
-            if state.is_tagged() {
-                // The engine reports matches one byte late.
-                if state.is_match() {
-                    return Ok(true);
-                }
-                if state.is_dead() {
-                    return Ok(false);
-                }
+        for (at, byte) in text.bytes().enumerate() {
+            // The engine reports matches one byte late.
+            if state.is_tagged() && (state.is_match() || state.is_dead()) {
+                steps.take(at as u64)?;
+                return Ok(state.is_match());
             }
             let next = if state.is_tagged() {
                 None
@@ -103,11 +97,13 @@ impl Linear {
                 None => {
                     // The cost counts twice: the new state must also be asked for its end.
                     steps.take(2 * self.build_cost)?;
+                    *built += 2 * self.build_cost;
                     dfa.next_state(cache, state, byte)
                         .map_err(|error| too_expensive(&error))?
                 }
             };
         }
+        steps.take(text.len() as u64)?;
         let end = dfa
             .next_eoi_state(cache, state)
             .map_err(|error| too_expensive(&error))?;
@@ -115,14 +111,7 @@ impl Linear {
     }
 }
 
-/// Converts an error of the engine. These errors are about size and depth: the parser has refused a pattern
-/// with any other fault.
-fn too_expensive(error: &(dyn std::error::Error + 'static)) -> PatternError {
-    let mut cause = error;
-    while let Some(deeper) = cause.source() {
-        cause = deeper;
-    }
-    let text = cause.to_string();
-    let reason = text.lines().last().unwrap_or("unknown").trim();
-    PatternError::TooExpensive(format!("pattern cannot be run in bounded time: {reason}"))
+/// Converts an error of the engine, which has none with these settings.
+fn too_expensive(error: &dyn std::error::Error) -> PatternError {
+    PatternError::TooExpensive(format!("pattern cannot be run in bounded time: {error}"))
 }

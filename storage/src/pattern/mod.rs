@@ -2,10 +2,13 @@
 //!
 //! The name server's `list` and `remove` take patterns in the syntax of Python's `re` and match them at the
 //! start of names (`re.match`). A pattern is parsed by Python's rules, so that a pattern that Python refuses is
-//! refused with the same text. One of two engines runs it: an automaton, which is linear in the text, or a
-//! backtracking engine for patterns that look around or back. Both count their steps, so that all names that
-//! one call tries share one budget. Nothing runs without a bound, and the depth of a pattern does not show on
-//! the stack of the thread.
+//! refused with the same text. Two engines can run it. The backtracking one works like Python's, and starts at once.
+//! The linear one is an automaton, which is far quicker for many names and for some patterns, but which may be costly to
+//! build. Where a pattern looks around or back, it only rules names out. [`Search`] shares the work between them, so
+//! that a pattern is costly only if it is so for both.
+//!
+//! Both count their steps, so that all names that one call tries share one budget. Nothing runs without a bound, and
+//! the depth of a pattern does not show on the stack of the thread.
 
 mod ast;
 mod backtrack;
@@ -15,7 +18,7 @@ mod parser;
 mod steps;
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use backtrack::Program;
 use linear::Linear;
@@ -23,6 +26,15 @@ pub use steps::{STEP_COUNT_MAX, Steps};
 
 /// Maximum number of code points in a pattern.
 const SOURCE_LEN_MAX: usize = 10_000;
+
+/// The steps that compiling the automaton counts as, for the choice of an engine.
+const COMPILE_COST: u64 = 20_000;
+
+/// Steps that the backtracking engine gets for each one that has gone into building the automaton.
+const BACKTRACKING_SHARE: u64 = 3;
+
+/// Steps that may go into building the automaton before they count for that share.
+const FREE_BUILD_COST: u64 = 5_000_000;
 
 /// A compiled pattern in the syntax of Python's `re`. It matches at the start of a name (`re.match`). Clones
 /// are cheap.
@@ -33,12 +45,11 @@ struct Compiled {
     source: String,
     literal_prefix: String,
     is_prefix: bool,
-    engine: Engine,
-}
-
-enum Engine {
-    Linear(Box<Linear>),
-    Backtracking(Program),
+    program: Program,
+    /// The pattern for the linear engine, and true if that matches no more than the original.
+    linear_source: (String, bool),
+    /// Compiled at its first use; `None` if it is too large.
+    linear: OnceLock<Option<Linear>>,
 }
 
 /// The reason why a pattern cannot be used.
@@ -75,15 +86,13 @@ impl Pattern {
         }
         let parsed = parser::parse(source)?;
         let (literal_prefix, is_prefix) = emit::literal_prefix(&parsed.body);
-        let engine = match emit::emit(&parsed.body) {
-            Some(pattern) => Engine::Linear(Box::new(Linear::new(&pattern)?)),
-            None => Engine::Backtracking(Program::new(&parsed.body, &parsed.referenced)?),
-        };
         Ok(Self(Arc::new(Compiled {
             source: source.to_owned(),
             literal_prefix,
             is_prefix,
-            engine,
+            program: Program::new(&parsed.body, &parsed.referenced)?,
+            linear_source: emit::emit(&parsed.body),
+            linear: OnceLock::new(),
         })))
     }
 
@@ -105,11 +114,14 @@ impl Pattern {
 
     /// Begins to try the pattern on names, within `steps` for all of them.
     pub fn search(&self, steps: Steps) -> Search<'_> {
-        let memory = match &self.0.engine {
-            Engine::Linear(linear) => Memory::Linear(linear, Box::new(linear.cache())),
-            Engine::Backtracking(program) => Memory::Backtracking(program, Default::default()),
-        };
-        Search { steps, memory }
+        Search {
+            pattern: &self.0,
+            steps,
+            memory: backtrack::Memory::default(),
+            cache: None,
+            built: 0,
+            backtracked: 0,
+        }
     }
 
     /// Returns true if the pattern matches at the start of `name`. For many names see [`Self::search`].
@@ -123,13 +135,13 @@ impl Pattern {
 
 /// A pattern that is tried on one name after the other, within one budget of steps.
 pub struct Search<'a> {
+    pattern: &'a Compiled,
     steps: Steps,
-    memory: Memory<'a>,
-}
-
-enum Memory<'a> {
-    Linear(&'a Linear, Box<linear::Cache>),
-    Backtracking(&'a Program, backtrack::Memory),
+    memory: backtrack::Memory,
+    cache: Option<Box<linear::Cache>>,
+    /// The steps that have gone into building the automaton, and into backtracking in its place.
+    built: u64,
+    backtracked: u64,
 }
 
 impl Search<'_> {
@@ -138,10 +150,42 @@ impl Search<'_> {
     /// # Errors
     /// [`PatternError::TooExpensive`] once the steps run out, and for every later call.
     pub fn matches(&mut self, name: &str) -> Result<bool, PatternError> {
-        match &mut self.memory {
-            Memory::Linear(linear, cache) => linear.matches(name, cache, &mut self.steps),
-            Memory::Backtracking(program, memory) => program.matches(name, memory, &mut self.steps),
+        let Compiled {
+            program,
+            linear_source: (source, is_exact),
+            linear,
+            ..
+        } = self.pattern;
+        loop {
+            self.steps.take(1)?;
+            let owed = self.built.saturating_sub(FREE_BUILD_COST) + COMPILE_COST;
+            let left = (owed * BACKTRACKING_SHARE).saturating_sub(self.backtracked);
+            if left > 0 {
+                let backtrack = |steps: &mut Steps| program.matches(name, &mut self.memory, steps);
+                let (result, spent) = self.steps.lend(left, backtrack);
+                self.backtracked += spent;
+                if result.is_ok() {
+                    return result;
+                }
+            }
+            let Some(linear) = linear.get_or_init(|| Linear::new(source)) else {
+                break;
+            };
+            let cache = self.cache.get_or_insert_with(|| Box::new(linear.cache()));
+            let (left, built) = (
+                FREE_BUILD_COST + self.built + name.len() as u64,
+                &mut self.built,
+            );
+            match self
+                .steps
+                .lend(left, |steps| linear.matches(name, cache, steps, built))
+            {
+                (Ok(true), _) if !is_exact => break,
+                (Ok(matches), _) => return Ok(matches),
+                (Err(_), spent) => self.built += spent,
+            }
         }
+        program.matches(name, &mut self.memory, &mut self.steps)
     }
 }
 
@@ -156,5 +200,33 @@ impl fmt::Debug for Search<'_> {
 impl fmt::Debug for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Pattern").field(&self.0.source).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `tests/integration/patterns.rs` has the same cases for a new search, which begins by backtracking.
+    #[test]
+    fn the_automaton_agrees_with_cpython() {
+        let lines = include_str!("../../tests/patterns/cpython-3.11.jsonl").lines();
+        let mut lines = lines.map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
+        let texts = lines.next().unwrap()["texts"].as_array().unwrap().clone();
+        let mut compared_count = 0;
+        for line in lines {
+            let pattern = Pattern::parse(line["pattern"].as_str().unwrap());
+            let (Ok(pattern), Some(expected)) = (pattern, line["matches"].as_str()) else {
+                continue;
+            };
+            let mut search = pattern.search(Steps::default());
+            search.backtracked = u64::MAX / 2;
+            for (text, expected) in texts.iter().zip(expected.chars()) {
+                let found = search.matches(text.as_str().unwrap());
+                assert_eq!(found, Ok(expected == '1'), "{pattern:?} on {text}");
+            }
+            compared_count += usize::from(search.cache.is_some());
+        }
+        assert!(compared_count > 300, "{compared_count}");
     }
 }

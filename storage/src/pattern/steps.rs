@@ -2,7 +2,7 @@
 
 use super::PatternError;
 
-/// Maximum number of steps of one call over all names that it tries: about a second. A byte of a name takes one
+/// Maximum number of steps of one call over all names that it tries: one to three seconds. A byte of a name takes one
 /// step where the automaton is already built; ten million names of fifty bytes take half of the budget.
 pub const STEP_COUNT_MAX: u64 = 1_000_000_000;
 
@@ -24,6 +24,18 @@ impl Steps {
     /// Creates a budget of `max` steps.
     pub fn new(max: u64) -> Self {
         Self { left: max, max }
+    }
+
+    /// Runs `work` with up to `count` of these steps. Also returns the number that it has spent.
+    pub(super) fn lend<T>(&mut self, count: u64, work: impl FnOnce(&mut Self) -> T) -> (T, u64) {
+        let left = self.left.min(count);
+        let mut lent = Self {
+            left,
+            max: self.max,
+        };
+        let result = work(&mut lent);
+        self.left -= left - lent.left;
+        (result, left - lent.left)
     }
 
     /// Spends `count` steps. Fails if fewer are left.

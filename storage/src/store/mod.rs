@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use crate::error::StoreError;
-use crate::format::{self, PackedEntry};
+use crate::format::{self, EntryRef, Outline, PackedEntry, Reader};
 use crate::history::{History, NewEvents};
 use crate::model::{Entry, Name, Revision, Tags};
 use crate::removal::Removal;
@@ -164,6 +164,33 @@ pub trait View: Send + Sync {
         visit: &mut EntryVisitor<'_>,
     ) -> Result<(), StoreError>;
 
+    /// Visits the entries whose name starts with `prefix`, in whichever order is quickest.
+    ///
+    /// # Errors
+    /// [`StoreError`], or the error that `visit` returns.
+    fn entries_in_any_order(
+        &self,
+        prefix: &str,
+        visit: &mut EntryVisitor<'_>,
+    ) -> Result<(), StoreError> {
+        self.entries(prefix, "", visit)
+    }
+
+    /// Returns true if the entries that pass a test are so many that [`Self::entries_in_any_order`] finds them sooner
+    /// than an index does.
+    fn is_common(&self, _is_wanted: &dyn Fn(StoredEntry<'_>) -> bool) -> bool {
+        false
+    }
+
+    /// Returns a reader of entries that are asked for in the order of their names. A store may read many of them faster
+    /// that way than by [`Self::entry`].
+    fn cursor(&self) -> Box<dyn EntryCursor + '_> {
+        Box::new(Lookups {
+            view: self,
+            last: None,
+        })
+    }
+
     /// Returns a cursor over the names of the entries that have `tag`. The cost is that of the names taken from
     /// it.
     ///
@@ -194,6 +221,28 @@ pub trait View: Send + Sync {
         from: &[u8],
         visit: &mut RecordVisitor<'_>,
     ) -> Result<(), StoreError>;
+}
+
+/// See [`View::cursor`].
+pub trait EntryCursor {
+    /// Returns the entry of `name`.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    fn entry<'a>(&'a mut self, name: &'a str) -> Result<Option<StoredEntry<'a>>, StoreError>;
+}
+
+/// A cursor that looks each name up.
+struct Lookups<'a, V: ?Sized> {
+    view: &'a V,
+    last: Option<Entry>,
+}
+
+impl<V: View + ?Sized> EntryCursor for Lookups<'_, V> {
+    fn entry<'a>(&'a mut self, name: &'a str) -> Result<Option<StoredEntry<'a>>, StoreError> {
+        self.last = self.view.entry(name)?;
+        Ok(self.last.as_ref().map(StoredEntry::plain))
+    }
 }
 
 /// A cursor over names in order.
@@ -252,7 +301,12 @@ pub struct StoredEntry<'a>(Stored<'a>);
 
 #[derive(Debug, Clone, Copy)]
 enum Stored<'a> {
-    Sealed { name: &'a str, record: &'a [u8] },
+    Sealed {
+        name: &'a str,
+        record: &'a [u8],
+    },
+    /// The layout and the payload of a record that was validated, and has stayed in memory since.
+    Valid(u8, &'a [u8]),
     Plain(&'a Entry),
 }
 
@@ -267,10 +321,47 @@ impl<'a> StoredEntry<'a> {
         Self(Stored::Sealed { name, record })
     }
 
+    /// Wraps what [`Self::payload`] has returned.
+    pub(crate) fn valid(version: u8, payload: &'a [u8]) -> Self {
+        Self(Stored::Valid(version, payload))
+    }
+
+    /// Returns the layout and the validated payload of the entry; `None` in a store that has entries in memory.
+    ///
+    /// # Errors
+    /// [`StoreError::Corrupt`].
+    pub(crate) fn payload(&self) -> Result<Option<(u8, &'a [u8])>, StoreError> {
+        Ok(match self.0 {
+            Stored::Valid(version, payload) => Some((version, payload)),
+            _ => self.packed()?.map(|it| (it.version, it.bytes)),
+        })
+    }
+
+    /// Returns the number of the entry's tags that are among these sorted ones.
+    ///
+    /// # Errors
+    /// [`StoreError::Corrupt`].
+    pub(crate) fn count_among(&self, tags: &[&str]) -> Result<usize, StoreError> {
+        let is_among = |tag: &[u8]| tags.binary_search_by(|it| it.as_bytes().cmp(tag)).is_ok();
+        Ok(match self.payload()? {
+            Some((version, payload)) => {
+                let outline = Outline::read(version, payload).expect("it was validated");
+                outline.tags().filter(|tag| is_among(tag)).count()
+            }
+            None => self
+                .read()?
+                .tags
+                .iter()
+                .filter(|tag| is_among(tag.as_bytes()))
+                .count(),
+        })
+    }
+
     /// Returns the bytes of the entry without its name; the same in every store.
     pub(crate) fn len(&self) -> usize {
         match self.0 {
             Stored::Sealed { record, .. } => format::sealed_len(record),
+            Stored::Valid(_, payload) => payload.len(),
             Stored::Plain(entry) => format::entry_len(entry),
         }
     }
@@ -282,6 +373,14 @@ impl<'a> StoredEntry<'a> {
     pub(crate) fn packed(&self) -> Result<Option<PackedEntry<'a>>, StoreError> {
         match self.0 {
             Stored::Sealed { name, record } => format::unseal_entry_ref(name, record).map(Some),
+            Stored::Valid(version, bytes) => {
+                let entry = EntryRef::read(version, &mut Reader(bytes)).expect("it was validated");
+                Ok(Some(PackedEntry {
+                    version,
+                    bytes,
+                    entry,
+                }))
+            }
             Stored::Plain(_) => Ok(None),
         }
     }
@@ -293,6 +392,9 @@ impl<'a> StoredEntry<'a> {
     pub fn read(&self) -> Result<Entry, StoreError> {
         match self.0 {
             Stored::Sealed { name, record } => format::unseal_entry(name, record),
+            Stored::Valid(version, bytes) => {
+                Ok(format::read_entry(version, &mut Reader(bytes)).expect("it was validated"))
+            }
             Stored::Plain(entry) => Ok(entry.clone()),
         }
     }

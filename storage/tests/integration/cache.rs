@@ -123,3 +123,91 @@ fn lookups_after_a_restart_fill_the_cache_with_what_is_visible() {
     assert!(cache_len() - before > 3500 * 64, "{}", cache_len() - before);
     assert_eq!(found_count(&store), 889);
 }
+
+#[test]
+fn a_scan_in_any_order_has_each_entry_of_its_view_once() {
+    use crate::removal::{Log, register, remove_prefix};
+    use std::ops::ControlFlow;
+
+    let store = RocksStore::open(&Location::Memory, &RocksOptions::default()).unwrap();
+    let mut log = Log::new(Arc::new(store.clone()));
+    log.fill("a", 1500);
+    log.fill("b", 1500);
+    log.fill("gone", 1001);
+    // This empties the cache, so that the first scan fills it.
+    log.apply([remove_prefix(&["gone"])]);
+    for (prefix, writes_at, is_from_cache) in [
+        ("", None, false),
+        ("", None, true),
+        ("a", None, true),
+        ("", Some(700), true),
+        ("b", Some(1), true),
+    ] {
+        let (view, mut expected, mut found) = (store.view().unwrap(), Vec::new(), Vec::new());
+        view.entries(prefix, "", &mut |name, entry| {
+            expected.push((name.to_owned(), entry.read()?));
+            Ok(ControlFlow::Continue(()))
+        })
+        .unwrap();
+        view.entries_in_any_order(prefix, &mut |name, entry| {
+            found.push((name.to_owned(), entry.read()?));
+            if Some(found.len()) == writes_at {
+                log.fill("b", 1500);
+                log.apply([register(format!("b.new{}", found.len()))]);
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+        .unwrap();
+        // The cache takes a prefix by a random sample.
+        if prefix.is_empty() {
+            assert_eq!(found != expected, is_from_cache, "{writes_at:?}");
+        }
+        found.sort_by(|one, other| one.0.cmp(&other.0));
+        assert_eq!(found, expected, "{prefix} {writes_at:?}");
+    }
+}
+
+#[test]
+fn a_query_for_tags_finds_the_same_by_a_scan_as_by_the_index() {
+    use crate::removal::Log;
+    use hearth_storage::Filter;
+    use hearth_storage::store::memory::MemoryStore;
+
+    let store = RocksStore::open(&Location::Memory, &RocksOptions::default()).unwrap();
+    let mut logs = [
+        Log::new(Arc::new(store)),
+        Log::new(Arc::new(MemoryStore::default())),
+    ];
+    for log in &mut logs {
+        log.apply((0..2000).map(|number| {
+            Command::Register {
+                name: format!("n{}", number * 7 % 2000),
+                uri: "PYRO:o@h:1".to_owned(),
+                tags: [1, 2, 3, 20, 25]
+                    .iter()
+                    .filter(|it| number % *it == 0)
+                    .map(i32::to_string)
+                    .collect(),
+                if_taken: IfTaken::Replace,
+            }
+        }));
+    }
+    for tags in [
+        &["1"][..],
+        &["1", "2"],
+        &["2", "3", "2"],
+        &["20"],
+        &["20", "25"],
+        &["1", "none"],
+        &[],
+    ] {
+        let tags = Vec::from_iter(tags.iter().map(|&tag| tag.to_owned()));
+        for filter in [Filter::TagsAll(tags.clone()), Filter::TagsAny(tags)] {
+            assert_eq!(
+                logs[0].names(filter.clone()),
+                logs[1].names(filter.clone()),
+                "{filter:?}"
+            );
+        }
+    }
+}

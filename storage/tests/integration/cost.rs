@@ -67,11 +67,16 @@ fn owned(texts: &[&str]) -> Vec<String> {
 #[test]
 fn lists_cost_what_they_return() {
     let registry = filled();
-    // A full list touches everything, which shows that the measure works.
-    let all = Query::List(Filter::All);
-    let (cost, answer) = comparisons(|| registry.answer(&all).unwrap());
-    assert!(matches!(answer, Answer::Entries(entries) if entries.len() as u64 == NAME_COUNT));
-    assert!(cost >= NAME_COUNT, "a full list cost {cost}");
+    // One page of all names touches everything, which shows that the measure works.
+    let (cost, (all, _)) = comparisons(|| registry.page("", usize::MAX, usize::MAX).unwrap());
+    assert_eq!(all.len() as u64, NAME_COUNT);
+    assert!(cost >= NAME_COUNT, "all names cost {cost}");
+    // The cache has all entries, and serves the lists that have many of them.
+    for filter in [Filter::All, Filter::TagsAll(owned(&["common"]))] {
+        let (cost, answer) = comparisons(|| registry.answer(&Query::List(filter)).unwrap());
+        assert!(matches!(answer, Answer::Entries(entries) if entries.len() as u64 == NAME_COUNT));
+        assert!(cost < 200, "a full list cost {cost}");
+    }
 
     // A seek costs some tens of comparisons, a step a few.
     let seek = 200;

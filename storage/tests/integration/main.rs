@@ -17,5 +17,6 @@ mod leases;
 mod log;
 mod patterns;
 mod plateau;
+mod prepared;
 mod random;
 mod removal;

@@ -149,7 +149,7 @@ fn groups_may_nest_as_deep_as_in_cpython_on_any_thread() {
 
 #[test]
 fn a_pattern_that_explodes_is_an_error_and_not_a_hang() {
-    let name = "a".repeat(64);
+    let name = "a".repeat(64) + "cb";
     let pattern = Pattern::parse(r"(a*)*\1b").unwrap();
     let error = pattern
         .search(Steps::new(100_000))
@@ -160,16 +160,52 @@ fn a_pattern_that_explodes_is_an_error_and_not_a_hang() {
         "{error}"
     );
     assert!(!error.to_string().contains(&name), "{error}");
-    let error = Pattern::parse(r"((\w{900}){900}){900}").unwrap_err();
-    assert!(
-        matches!(&error, PatternError::TooExpensive(text) if text.contains("bounded time")),
-        "{error}"
-    );
     let error = Pattern::parse(&"a".repeat(20_000)).unwrap_err();
     assert!(
         error.to_string().contains("20000 characters, max=10000"),
         "{error}"
     );
+}
+
+/// At this rate a call's budget lasts for five million names, which Python does not answer within a second.
+#[test]
+fn ordinary_patterns_take_few_steps_for_each_name() {
+    for source in [
+        r".*n0000007$",
+        r"\w+\.\w+\.n0+7\b",
+        r"(?!.*test).*n0000007$",
+        r"(?!.*test).*",
+        r"(?=.*dev0).*?7(?<!07)",
+        r"(?=l)(?:a|b|c|d|e|f|g|h|i|j|k|lab)\.",
+    ] {
+        let pattern = Pattern::parse(source).unwrap();
+        let mut search = pattern.search(Steps::new(20_000 * 200));
+        for number in 0..20_000 {
+            search
+                .matches(&format!("lab.dev{:02}.n{number:07}", number % 100))
+                .expect(source);
+        }
+    }
+}
+
+#[test]
+fn a_pattern_whose_automaton_is_costly_is_matched_by_backtracking() {
+    for (source, matches) in [
+        (r"((\w{900}){900}){900}", false),
+        (r".*1.{24}$", false),
+        (r"\w{1,300}x", true),
+    ] {
+        let pattern = Pattern::parse(source).unwrap();
+        let mut search = pattern.search(Steps::new(100_000_000));
+        for number in 0..2000_u64 {
+            let name = format!(
+                "{:064b}0{:023b}x",
+                number.wrapping_mul(0x9e37_79b9_7f4a_7c15),
+                number * 4093
+            );
+            assert_eq!(search.matches(&name), Ok(matches), "{source}");
+        }
+    }
 }
 
 #[test]

@@ -68,6 +68,9 @@ impl Rules {
             | Command::SetOwnMetadata { .. }
             | Command::RemoveOwn { .. }) => self.apply_own(revision, own),
             Command::Edit(edit) => self.apply_edit(revision, edit),
+            Command::Chain { .. } | Command::RemovePacked { .. } => {
+                unreachable!("prepared.rs and chains.rs have them")
+            }
             Command::Lease(_) | Command::MarkHealth(_) => unreachable!("leases.rs has their model"),
             Command::SetMetadata { name, tags } => {
                 let (revision, created) = stamp(self.entries.get(&name));

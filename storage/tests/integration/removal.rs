@@ -53,9 +53,9 @@ impl Store for Counting {
 }
 
 /// A pause so long that hidden entries stay on the disk.
-const LATE: Duration = Duration::from_secs(3600);
+pub(crate) const LATE: Duration = Duration::from_secs(3600);
 
-fn open(folder: &Path, erase_pause: Duration) -> RocksStore {
+pub(crate) fn open(folder: &Path, erase_pause: Duration) -> RocksStore {
     let options = RocksOptions {
         erase_pause,
         ..RocksOptions::default()
@@ -63,7 +63,7 @@ fn open(folder: &Path, erase_pause: Duration) -> RocksStore {
     RocksStore::open(&Location::Directory(folder.to_owned()), &options).unwrap()
 }
 
-fn register(name: String) -> Command {
+pub(crate) fn register(name: String) -> Command {
     Command::Register {
         name,
         uri: "PYRO:o@h:1".to_owned(),
@@ -72,20 +72,20 @@ fn register(name: String) -> Command {
     }
 }
 
-fn remove_prefix(prefixes: &[&str]) -> Command {
+pub(crate) fn remove_prefix(prefixes: &[&str]) -> Command {
     Command::RemovePrefix {
         prefixes: prefixes.iter().map(|&prefix| prefix.to_owned()).collect(),
     }
 }
 
 /// A registry to which commands are applied in log order, many to a batch.
-struct Log {
-    registry: Registry,
-    index: u64,
+pub(crate) struct Log {
+    pub(crate) registry: Registry,
+    pub(crate) index: u64,
 }
 
 impl Log {
-    fn new(store: Arc<dyn Store>) -> Self {
+    pub(crate) fn new(store: Arc<dyn Store>) -> Self {
         let mut log = Self {
             registry: Registry::new(store),
             index: 0,
@@ -94,7 +94,7 @@ impl Log {
         log
     }
 
-    fn apply(&mut self, commands: impl IntoIterator<Item = Command>) -> Vec<Reply> {
+    pub(crate) fn apply(&mut self, commands: impl IntoIterator<Item = Command>) -> Vec<Reply> {
         self.index += 1;
         let mut change = self.registry.begin().unwrap();
         let mut replies = Vec::new();
@@ -106,14 +106,14 @@ impl Log {
         replies
     }
 
-    fn fill(&mut self, prefix: &str, count: u64) {
+    pub(crate) fn fill(&mut self, prefix: &str, count: u64) {
         for thousand in 0..count.div_ceil(1000) {
             let numbers = thousand * 1000..count.min(thousand * 1000 + 1000);
             self.apply(numbers.map(|number| register(format!("{prefix}{number:06}"))));
         }
     }
 
-    fn names(&self, filter: Filter) -> Vec<Name> {
+    pub(crate) fn names(&self, filter: Filter) -> Vec<Name> {
         match self.registry.answer(&Query::List(filter)).unwrap() {
             Answer::Entries(entries) => entries.into_iter().map(|(name, _)| name).collect(),
             other => panic!("a list was answered with {other:?}"),
@@ -121,7 +121,7 @@ impl Log {
     }
 
     /// Checks that the summary matches the entries that can be read.
-    fn check(&self) {
+    pub(crate) fn check(&self) {
         let view = self.registry.snapshot().unwrap();
         let mut names = 0;
         for chunk in view.chunks(1 << 20) {
@@ -139,7 +139,7 @@ impl Log {
     }
 }
 
-fn all(tag: &str) -> Filter {
+pub(crate) fn all(tag: &str) -> Filter {
     Filter::TagsAll(vec![tag.to_owned()])
 }
 

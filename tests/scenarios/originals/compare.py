@@ -288,12 +288,21 @@ def by_hand(peer):
         yield Call("__getattr__", [name])
         yield Call("__setattr__", [name, 1])
     ok = ("register", ("b1", "PYRO:o@h:1"), {})
+
+    def safely(name):
+        return "register", (name, "PYRO:o@h:1", True), {}
+
     for batch in (
         [("ping", (), {}), ("count", (), {}), ("lookup", ("svc.alpha",), {})],
         [ok, ("lookup", ("nope",), {}), ("register", ("b2", "PYRO:o@h:1"), {})],
         [("register", ("b1", 5), {}), ("ping", (), {})],
         [ok, ("list", (), {"prefix": "b"})],
         [ok, ("nosuch", (), {})],
+        [safely("b1"), safely("b2"), safely("b1"), safely("b3"), ("remove", ("svc.alpha",), {})],
+        [ok, ("set_metadata", ("b1", ["x"]), {}), ("set_metadata", ("nope", ["x"]), {}), safely("b2")],
+        [ok, ("remove", (), {"prefix": "b"}), safely("b1"), ("remove", (), {"prefix": "svc."}), safely("b1"), safely("b2")],
+        [ok, safely("c"), ("remove", (), {"regex": r".\d|svc.a"}), safely("b1"), ("remove", (), {"regex": "("}), safely("b2")],
+        [safely("b%d" % (number % 600)) for number in range(700)],
         [ok, ("_private", (), {})],
         [],
     ):

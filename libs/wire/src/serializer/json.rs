@@ -7,9 +7,7 @@
 
 mod reader;
 
-use std::borrow::Borrow;
-
-use super::{classes, pairs, utf8, write_separated};
+use super::{DictItems, classes, utf8, write_pairs, write_separated};
 use crate::repr::{DECIMAL_BITS_MAX, write_float_repr, write_infallible};
 use crate::{Dialect, EncodeError, Exception, Limits, Value};
 
@@ -46,10 +44,10 @@ pub(super) fn encode(
             write_separated(items, b", ", out, |item, out| encode(dialect, item, out))?;
             out.push(b']');
         }
-        Value::Dict(items) => write_object(dialect, pairs(items), out)?,
+        Value::Dict(items) => write_object(dialect, items.iter(), out)?,
         Value::Uri(_) | Value::Exception(_) | Value::ExceptionWrapper(_) => {
             let items = classes::flatten(dialect, value)?;
-            write_object(dialect, pairs(&items), out)?;
+            write_object(dialect, items.iter(), out)?;
         }
         Value::BigInt(_)
         | Value::SurrogateStr(_)
@@ -64,16 +62,16 @@ pub(super) fn encode(
 
 /// Appends a dict as [`encode`] does, from an iterator, so that the items need not be in memory
 /// together.
-pub(super) fn write_object<V: Borrow<Value>>(
+pub(super) fn write_object(
     dialect: Dialect,
-    items: impl Iterator<Item = (V, V)>,
+    items: impl DictItems,
     out: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     out.push(b'{');
-    write_separated(items, b", ", out, |(key, value), out| {
-        write_key(dialect, key.borrow(), out)?;
+    write_pairs(items, b", ", out, |key, value, out| {
+        write_key(dialect, key, out)?;
         out.extend_from_slice(b": ");
-        encode(dialect, value.borrow(), out)
+        encode(dialect, value, out)
     })?;
     out.push(b'}');
     Ok(())

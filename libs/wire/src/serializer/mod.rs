@@ -189,16 +189,12 @@ impl Dialect {
         result
     }
 
-    /// Appends the [`Value::Dict`] with these items as [`Self::encode`] does, without all items in memory: each
-    /// item is dropped before the next one is requested. The keys must be distinct.
+    /// Appends the [`Value::Dict`] with these items as [`Self::encode`] does, without all items in memory. The
+    /// keys must be distinct.
     ///
     /// # Errors
     /// Those of [`Self::encode`].
-    pub fn encode_dict(
-        &self,
-        items: impl ExactSizeIterator<Item = (Value, Value)>,
-        out: &mut Vec<u8>,
-    ) -> Result<(), EncodeError> {
+    pub fn encode_dict(&self, items: impl DictItems, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         let len_before = out.len();
         let result = match self.serializer {
             Serializer::Serpent => serpent::encode_dict(*self, items, out),
@@ -216,9 +212,38 @@ impl Dialect {
     }
 }
 
-/// The items of a dict in the form that the writers take.
-fn pairs(items: &[(Value, Value)]) -> impl ExactSizeIterator<Item = (&Value, &Value)> {
-    items.iter().map(|(key, value)| (key, value))
+/// The items of a dict, one at a time. Unlike an iterator, it may use the memory of one item for the next.
+pub trait DictItems {
+    /// Returns the number of items that are still to come.
+    fn left(&self) -> usize;
+
+    /// Returns the next key and its value.
+    fn next_item(&mut self) -> Option<(&Value, &Value)>;
+}
+
+impl DictItems for std::slice::Iter<'_, (Value, Value)> {
+    fn left(&self) -> usize {
+        self.len()
+    }
+
+    fn next_item(&mut self) -> Option<(&Value, &Value)> {
+        self.next().map(|(key, value)| (key, value))
+    }
+}
+
+/// Like [`write_separated`], for the items of a dict.
+fn write_pairs(
+    mut items: impl DictItems,
+    separator: &[u8],
+    out: &mut Vec<u8>,
+    mut write: impl FnMut(&Value, &Value, &mut Vec<u8>) -> Result<(), EncodeError>,
+) -> Result<(), EncodeError> {
+    let mut before: &[u8] = b"";
+    while let Some((key, value)) = items.next_item() {
+        out.extend_from_slice(std::mem::replace(&mut before, separator));
+        write(key, value, out)?;
+    }
+    Ok(())
 }
 
 /// Writes each item, with `separator` between them.
@@ -275,14 +300,14 @@ mod tests {
                         .encode(&Value::Dict(items().collect()), &mut whole)
                         .unwrap();
                     dialect
-                        .encode_dict(items().collect::<Vec<_>>().into_iter(), &mut parts)
+                        .encode_dict(items().collect::<Vec<_>>().iter(), &mut parts)
                         .unwrap();
                     assert_eq!(whole, parts, "{family:?} {serializer:?} {count}");
                 }
                 let dialect = Dialect::new(family, serializer);
                 let mut out = vec![7];
-                let items = vec![item(1), (Value::from("n"), Value::Ellipsis)];
-                let refused = dialect.encode_dict(items.into_iter(), &mut out);
+                let items = [item(1), (Value::from("n"), Value::Ellipsis)];
+                let refused = dialect.encode_dict(items.iter(), &mut out);
                 if !matches!(serializer, Serializer::Marshal | Serializer::Pickle) {
                     assert!(refused.is_err(), "{serializer:?}");
                     assert_eq!(out, [7], "{serializer:?}");

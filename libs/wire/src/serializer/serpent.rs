@@ -12,11 +12,10 @@ mod refusal;
 pub(super) use escape::unescape_bytes;
 pub(super) use literal::{INT_DIGITS_MAX, integer};
 
-use std::borrow::Borrow;
 use std::collections::BTreeSet;
 
 use super::classes::{self, StateItem};
-use super::{pairs, utf8, write_separated};
+use super::{DictItems, utf8, write_pairs, write_separated};
 use crate::repr::{
     write_big_int, write_float_repr, write_infallible, write_points_repr, write_str_repr,
 };
@@ -84,11 +83,11 @@ fn write(dialect: Dialect, value: &Value, out: &mut Vec<u8>) -> Result<(), Encod
                 write_items(dialect, b"{", items, b"}", out)?;
             }
         }
-        Value::Dict(items) => write_dict(dialect, pairs(items), out)?,
+        Value::Dict(items) => write_dict(dialect, items.iter(), out)?,
         Value::Uri(uri) => write_uri(dialect, uri, out)?,
         Value::Exception(_) | Value::ExceptionWrapper(_) => {
             let items = classes::flatten(dialect, value)?;
-            write_dict(dialect, pairs(&items), out)?;
+            write_dict(dialect, items.iter(), out)?;
         }
         Value::Ellipsis | Value::Object(_) => return Err(EncodeError::unserializable(value)),
     }
@@ -120,24 +119,24 @@ fn write_tuple(dialect: Dialect, items: &[Value], out: &mut Vec<u8>) -> Result<(
 /// Those of [`encode`].
 pub(super) fn encode_dict(
     dialect: Dialect,
-    items: impl Iterator<Item = (Value, Value)>,
+    items: impl DictItems,
     out: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     out.extend_from_slice(HEADER);
     write_dict(dialect, items, out)
 }
 
-fn write_dict<V: Borrow<Value>>(
+fn write_dict(
     dialect: Dialect,
-    items: impl Iterator<Item = (V, V)>,
+    items: impl DictItems,
     out: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     out.push(b'{');
-    write_separated(items, b",", out, |(key, value), out| {
-        check_key(key.borrow())?;
-        write(dialect, key.borrow(), out)?;
+    write_pairs(items, b",", out, |key, value, out| {
+        check_key(key)?;
+        write(dialect, key, out)?;
         out.push(b':');
-        write(dialect, value.borrow(), out)
+        write(dialect, value, out)
     })?;
     out.push(b'}');
     Ok(())

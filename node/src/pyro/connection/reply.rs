@@ -3,8 +3,8 @@
 
 use hearth_wire::frame::EncodeOptions;
 use hearth_wire::{
-    Dialect, EncodeError, Exception, Family, Flags, Frame, MessageType, PyroClass, Serializer,
-    Value,
+    Dialect, DictItems, EncodeError, Exception, Family, Flags, Frame, MessageType, PyroClass,
+    Serializer, Value,
 };
 
 use super::measure::Measure;
@@ -63,7 +63,7 @@ impl Reply {
     pub(super) fn write_dict(
         &self,
         config: &FrontConfig,
-        items: impl ExactSizeIterator<Item = (Value, Value)>,
+        items: impl DictItems,
         out: &mut Vec<u8>,
     ) -> Next {
         if self.is_oneway {

@@ -30,8 +30,8 @@ impl Connection {
     }
 
     /// Makes and encodes a list, or another large result, off the reactor threads. A list that exceeds
-    /// [`MIDDLE_LIST_LEN_MAX`] is made again with the permit for large lists. There is one for all connections,
-    /// because a list takes a multiple of its bytes while it is made.
+    /// [`MIDDLE_LIST_LEN_MAX`] needs the permit for large lists, and is made again if that was not free. There is one
+    /// for all connections, because a list takes a multiple of its bytes while it is made.
     pub(super) async fn write_list(&mut self, reply: Reply, later: Later) -> Result<(), End> {
         let front = Arc::clone(&self.front);
         let (turns, list_len_max) = (later.listing.turns(), later.listing.len_max());
@@ -41,7 +41,7 @@ impl Connection {
                 (Arc::clone(&front), Arc::clone(&reply), Arc::clone(&later));
             move |presence: &Presence| match later.make_within(len_max, presence) {
                 Err(ServiceError::ListTooLong { .. }) if len_max < list_len_max => None,
-                Ok(Made::Dict(items)) => Some(encode_dict(&front, &reply, items)),
+                Ok(Made::Dict(items)) => Some(encode_dict(&front, &reply, *items)),
                 Ok(Made::Value(value)) => Some(encode(&front, &reply, Ok(value))),
                 Err(error) => Some(encode(&front, &reply, Err(error.into()))),
             }
@@ -51,7 +51,13 @@ impl Connection {
             if !self.answers_have_room().await {
                 return self.refuse_large_answer(&reply);
             }
-            let work = Box::pin(turns.run(&self.presence, make(MIDDLE_LIST_LEN_MAX)));
+            // A pattern may take long to find little.
+            let permit = (!later.listing.has_pattern()).then(|| front.large_lists.try_acquire());
+            let len_max = match permit {
+                Some(Ok(_)) => list_len_max,
+                _ => MIDDLE_LIST_LEN_MAX,
+            };
+            let work = Box::pin(turns.run(&self.presence, make(len_max)));
             if let Some((bytes, next)) = attended(&self.socket, &self.presence, work).await {
                 return self.take_answer(bytes, next);
             }

@@ -12,15 +12,16 @@ use super::nameserver::NameServer;
 use super::object::{Method, Object};
 use super::outcome::{INLINE_RESULT_LEN_MAX, Outcome, memory_len};
 use super::waiting::Waiting;
-use super::{python, results};
+use super::{python, registry, results};
 use crate::pyro::Front;
 use crate::pyro::budget::{FREE_LEN, Share, unread_answers};
 use crate::service::{Caller, Change, Presence, with_one_barrier};
 
 /// Number of calls of a batch after which other connections get a turn.
 const BATCH_TURN_CALL_COUNT: usize = 64;
-/// Maximum number of consecutive changes of a batch that are proposed together.
-const PIPELINED_COUNT_MAX: usize = 512;
+/// Maximum number of consecutive changes of a batch that are proposed together. With the command that chains them, they
+/// fill a log entry.
+const PIPELINED_COUNT_MAX: usize = 511;
 /// Maximum number of bytes in the results of a batch. A batch that exceeds it ends there: each of its calls may
 /// request the whole registry.
 const BATCH_RESULT_LEN_MAX: usize = 16 << 20;
@@ -59,7 +60,7 @@ pub(super) async fn batch(
 
 /// A batch under way.
 ///
-/// Consecutive changes go to the service together, which pipelines them. Reads share one barrier, and a new one after a
+/// Consecutive changes go to the service together, which proposes them as one. Reads share one barrier, and a new one after a
 /// call that has waited.
 #[derive(Debug)]
 pub(super) struct Batch {
@@ -94,6 +95,23 @@ impl Batch {
                     let request =
                         bound.map(|mut arguments| name_server.request(method, &mut arguments));
                     self.take(&name_server, request).await
+                }
+                Ok((method, ref args, ref kwargs))
+                    if object == Object::Registry
+                        && !self.is_too_large
+                        && let Ok(mut bound) = method.signature(family).bind(
+                            object.class(family),
+                            args.clone(),
+                            kwargs.clone(),
+                        )
+                        && let Some(change) =
+                            registry::groupable(&front.service, method, &mut bound) =>
+                {
+                    self.take(
+                        &name_server(front, caller, family),
+                        Ok(Request::Change(change)),
+                    )
+                    .await
                 }
                 call => {
                     let goes_on = self.catch_up(&name_server(front, caller, family)).await;
@@ -163,9 +181,15 @@ impl Batch {
             &name_server.front.service,
             std::mem::take(&mut self.changes),
         );
-        let done = Box::pin(service.change_all(name_server.caller, changes)).await;
-        let mut done = done.into_iter();
-        done.all(|result| self.push(results::changed(result, name_server.family)))
+        let is_registry = self.object == Object::Registry;
+        let done = Box::pin(service.change_all(name_server.caller, changes, is_registry)).await;
+        done.into_iter().all(|result| {
+            self.push(match result {
+                Ok((_, Some(record))) => results::plain(&record),
+                Err(error) if is_registry => Err(error.into()),
+                result => results::changed(result.map(|it| it.0), name_server.family),
+            })
+        })
     }
 
     async fn run(

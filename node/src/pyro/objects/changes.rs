@@ -213,6 +213,7 @@ impl NameServer<'_> {
             (Value::Str(name), otherwise) if !name.is_empty() => {
                 Request::Removal(Some(name), otherwise)
             }
+            (_, Ok(Some(change))) => Request::Change(change),
             (_, otherwise) => Request::Removal(None, otherwise),
         }
     }
@@ -222,7 +223,7 @@ impl Request {
     /// Returns the request as the audit log shows it.
     pub(super) fn deed(&self) -> AuditRecord {
         match self {
-            Self::Change(change) | Self::Removal(None, Ok(Some(change))) => change.deed(),
+            Self::Change(change) => change.deed(),
             Self::Removal(Some(name), _) => AuditRecord::new("remove").name(name),
             Self::Removal(None, _) => AuditRecord::new("remove"),
             Self::Mistake(mistake) => mistake.0.deed(),

@@ -1,7 +1,7 @@
 //! Lists and entries as Python's values.
 
 use hearth_storage::{Entry, Name, Tags, entries};
-use hearth_wire::{Family, Uri, Value};
+use hearth_wire::{DictItems, Family, Uri, Value};
 
 use crate::service::{Listed, Listing, Presence, ServiceError};
 
@@ -27,7 +27,7 @@ pub(crate) enum Made {
     /// A complete value.
     Value(Value),
     /// A dict whose items are made one by one.
-    Dict(Items),
+    Dict(Box<Items>),
 }
 
 impl Made {
@@ -35,19 +35,27 @@ impl Made {
     pub(crate) fn into_value(self) -> Value {
         match self {
             Self::Value(value) => value,
-            Self::Dict(items) => Value::Dict(items.collect()),
+            Self::Dict(mut items) => {
+                let next = || {
+                    items
+                        .next_item()
+                        .map(|(key, value)| (key.clone(), value.clone()))
+                };
+                Value::Dict(std::iter::from_fn(next).collect())
+            }
         }
     }
 }
 
-/// The items of a list. Each is made when it is requested. Until then it takes little more memory than its
-/// bytes.
+/// The items of a list. Each is written into the same two values when it is requested. Until then it takes little
+/// more memory than its bytes.
 #[derive(Debug)]
 pub(crate) struct Items {
     /// Always first, as in Pyro; the others follow in the order of their creation.
     own: Option<(Name, Entry)>,
     entries: entries::IntoIter,
-    form: Form,
+    /// The present name and its result.
+    item: (Value, Value),
 }
 
 impl Items {
@@ -57,24 +65,53 @@ impl Items {
     }
 }
 
-impl Iterator for Items {
-    type Item = (Value, Value);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let (name, entry) = self.own.take().or_else(|| self.entries.next())?;
-        Some((
-            Value::Str(name),
-            self.form.entry(Value::Str(entry.uri), entry.tags),
-        ))
+impl DictItems for Items {
+    fn left(&self) -> usize {
+        usize::from(self.own.is_some()) + self.entries.len()
     }
 
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        let left = usize::from(self.own.is_some()) + self.entries.len();
-        (left, Some(left))
+    fn next_item(&mut self) -> Option<(&Value, &Value)> {
+        let (key, value) = &mut self.item;
+        let mut fill = |name: &str, uri: &str, tags: &mut dyn Iterator<Item = &str>| {
+            set_text(key, name);
+            let Value::Tuple(pair) = value else {
+                return set_text(value, uri);
+            };
+            if let [text, Value::List(all) | Value::Set(all)] = &mut pair[..] {
+                set_text(text, uri);
+                set_texts(all, tags);
+            }
+        };
+        match self.own.take() {
+            Some((name, entry)) => fill(
+                &name,
+                &entry.uri,
+                &mut entry.tags.iter().map(String::as_str),
+            ),
+            None => self.entries.read_next(fill)?,
+        }
+        Some((key, value))
     }
 }
 
-impl ExactSizeIterator for Items {}
+fn set_text(value: &mut Value, text: &str) {
+    match value {
+        Value::Str(old) => text.clone_into(old),
+        _ => *value = text.into(),
+    }
+}
+
+fn set_texts(values: &mut Vec<Value>, texts: &mut dyn Iterator<Item = &str>) {
+    let mut count = 0;
+    for text in texts {
+        match values.get_mut(count) {
+            Some(value) => set_text(value, text),
+            None => values.push(text.into()),
+        }
+        count += 1;
+    }
+    values.truncate(count);
+}
 
 impl Later {
     /// Makes the result as [`Listing::make_within`] does.
@@ -91,11 +128,11 @@ impl Form {
     pub(crate) fn made(self, listed: Listed) -> Result<Made, ServiceError> {
         match listed {
             Listed::One(entry) => self.looked_up(entry).map(Made::Value),
-            Listed::Many(own, entries) => Ok(Made::Dict(Items {
+            Listed::Many(own, entries) => Ok(Made::Dict(Box::new(Items {
                 own,
                 entries: entries.into_iter(),
-                form: self,
-            })),
+                item: ("".into(), self.entry("".into(), Tags::new())),
+            }))),
         }
     }
 

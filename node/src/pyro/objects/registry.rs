@@ -61,8 +61,7 @@ pub(super) async fn call(
             lease.map_or(Value::None, |lease| lease.id.into())
         }
         Method::RegistryRevokeLease => {
-            let id = text("revoke_lease() argument id", arguments.required(0));
-            let (id, force) = (id.inspect_err(note)?, arguments.or_none(1).is_truthy());
+            let (id, force) = revocation(arguments).inspect_err(note)?;
             int(Box::pin(service.revoke_lease(caller, &id, force)).await?)
         }
         Method::RegistryUndo | Method::RegistryUndoSince => {
@@ -76,13 +75,37 @@ pub(super) async fn call(
             let removal = removal(service, arguments).inspect_err(note)?;
             match Box::pin(service.change(caller, removal)).await? {
                 Changed::Removed(count) => int(count),
-                Changed::Done => int(0),
+                _ => int(0),
             }
         }
         _ => {
             let new = registration(service, method, arguments).inspect_err(note)?;
             plain(&Box::pin(service.register(caller, new)).await?)?
         }
+    })
+}
+
+/// Returns the change of a call that a batch can make together with others. Returns `None` for any other call, also for
+/// one with wrong arguments.
+pub(super) fn groupable(
+    service: &Service,
+    method: Method,
+    arguments: &mut Arguments,
+) -> Option<Change> {
+    Some(match method {
+        Method::RegistryRegister | Method::RegistryRegisterUnique => {
+            Change::Register(registration(service, method, arguments).ok()?)
+        }
+        Method::RegistryRemove => removal(service, arguments).ok()?,
+        Method::RegistryGrantLease => match grant(arguments).ok()? {
+            (seconds, Wanted::Any) => Change::grant_lease(seconds),
+            _ => return None,
+        },
+        Method::RegistryRevokeLease => {
+            let (id, force) = revocation(arguments).ok()?;
+            Change::RevokeLease { id, force }
+        }
+        _ => return None,
     })
 }
 
@@ -158,6 +181,12 @@ fn grant(arguments: &mut Arguments) -> Result<(f64, Wanted), Exception> {
         }
     };
     Ok((seconds, wanted))
+}
+
+/// Reads the arguments of `revoke_lease`.
+fn revocation(arguments: &mut Arguments) -> Result<(String, bool), Exception> {
+    let id = text("revoke_lease() argument id", arguments.required(0))?;
+    Ok((id, arguments.or_none(1).is_truthy()))
 }
 
 /// Reads the arguments of `register` or `register_unique`.

@@ -33,6 +33,7 @@ pub(crate) fn changed(
     match result {
         Ok(Changed::Done) => Ok(Value::None),
         Ok(Changed::Removed(count)) => Ok(int(count)),
+        Ok(Changed::Granted(id)) => Ok(id.to_string().into()),
         Err(ServiceError::TooLarge { len, max, detail }) => {
             let text = format!("{}: {detail}", DecodeError::TooLarge { family, len, max });
             Err(Exception::pyro(PyroClass::MessageTooLargeError, text))

@@ -103,6 +103,10 @@ impl Change {
             Self::Remove(name, _) => AuditRecord::new("remove").name(name),
             Self::RemovePrefixes(all) => AuditRecord::new("remove").prefixes(all),
             Self::RemoveMatching(pattern) => AuditRecord::new("remove").regex(pattern),
+            Self::GrantLease(id, seconds) => AuditRecord::new("grant_lease")
+                .lease(&id.to_string())
+                .seconds(*seconds),
+            Self::RevokeLease { id, .. } => AuditRecord::new("revoke_lease").lease(id),
         }
     }
 }

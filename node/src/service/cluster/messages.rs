@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use hearth_raft::{AskMemberError, MemberInfo};
-use hearth_storage::Name;
+use hearth_storage::{Name, RULES};
 use serde::de::{DeserializeOwned, value};
 use serde::{Deserialize, Serialize};
 
 use crate::config::HealthCheck;
 use crate::service::Service;
 use crate::service::health::{Address, Plan};
+use crate::service::names::preparation::Part;
 
 /// Daemons for a member to check, each with the objects that the leader suspects to be gone.
 pub(crate) type Suspects = Vec<(Address, BTreeSet<String>)>;
@@ -60,6 +61,10 @@ pub(crate) enum Request {
     /// Asks how much of the log the member had applied this long ago.
     #[serde(rename = "Cutoff")]
     Cutoff(Duration),
+    /// Asks for the latest rules of the registry that the member knows.
+    Rules,
+    /// Announces a large removal. The response is true, once the member can apply this part of it quickly.
+    PrepareRemoval(Part),
 }
 
 impl Request {
@@ -125,6 +130,8 @@ impl Service {
             Request::CheckSettings(leaders_check) => checker?.settings(leaders_check),
             Request::Check(plan, suspects) => checker?.check(plan, suspects).await,
             Request::Cutoff(age) => json(self.timeline.cutoff(age)),
+            Request::Rules => json(RULES),
+            Request::PrepareRemoval(part) => json(self.prepare_part(part).await),
         })
     }
 

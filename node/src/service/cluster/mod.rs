@@ -11,6 +11,7 @@ pub(crate) mod messages;
 pub(crate) mod probes;
 pub(crate) mod protections;
 mod readiness;
+pub(super) mod rules;
 pub(crate) mod running;
 pub(crate) mod snapshot_file;
 pub(super) mod snapshots;

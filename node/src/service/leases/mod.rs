@@ -22,7 +22,7 @@ pub(crate) use self::start::LeaseLoss;
 pub(super) use self::start::Start;
 use super::audit::audited::Audited;
 use super::{
-    AuditRecord, Caller, Changed, Reader, Service, ServiceError, names::pages, names::reads,
+    AuditRecord, Caller, Change, Changed, Reader, Service, ServiceError, names::pages, names::reads,
 };
 use crate::logging::excerpt;
 
@@ -73,6 +73,13 @@ pub(crate) struct LeasePage {
     leases: Vec<LeaseRecord>,
 }
 
+impl Change {
+    /// Returns the grant of a new lease.
+    pub(crate) fn grant_lease(seconds: f64) -> Self {
+        Self::GrantLease(new_id(), seconds)
+    }
+}
+
 impl LeaseRecord {
     fn new(id: LeaseId, lease: &Lease) -> Self {
         Self {
@@ -103,19 +110,19 @@ impl Service {
         id: LeaseId,
         seconds: f64,
     ) -> Result<LeaseRecord, ServiceError> {
-        let deed = || AuditRecord::new("grant_lease").lease(&id.to_string());
-        let audited = self.audited(caller, || deed().seconds(seconds));
+        let audited = self.audited(caller, || Change::GrantLease(id, seconds).deed());
         let result = self.grant(caller, id, seconds).await;
         audited.end(&result);
         result
     }
 
-    async fn grant(
+    /// Checks a grant, and returns its command and the record of the lease.
+    pub(super) fn plan_grant(
         &self,
         caller: &Caller,
         id: LeaseId,
         seconds: f64,
-    ) -> Result<LeaseRecord, ServiceError> {
+    ) -> Result<(Command, LeaseRecord), ServiceError> {
         let client = self.permit_grant(caller)?;
         let duration = duration(seconds)?;
         let record = LeaseRecord {
@@ -132,6 +139,16 @@ impl Service {
             count_max: clients.lease_count_max as u64,
             client_count_max: clients.lease_share_max as u64,
         });
+        Ok((grant, record))
+    }
+
+    async fn grant(
+        &self,
+        caller: &Caller,
+        id: LeaseId,
+        seconds: f64,
+    ) -> Result<LeaseRecord, ServiceError> {
+        let (grant, record) = self.plan_grant(caller, id, seconds)?;
         match self.replica.write(grant, self.deadline()).await? {
             // A contender has repeated its request.
             Reply::Refused(Refusal::Unmet) if locks::is_of_lock(id) => Ok(record),
@@ -193,7 +210,20 @@ impl Service {
         result
     }
 
-    async fn revoke(
+    /// Returns the lease and the number of its names, if a plain command is enough to revoke it.
+    pub(super) fn plain_revocation(
+        &self,
+        caller: &Caller,
+        text: &str,
+        force: bool,
+    ) -> Option<(LeaseId, u64)> {
+        let id = parse(text).ok()?;
+        let (_, name_count) = self.replica.lease_head(id).ok()??;
+        let is_plain = self.is_unrestricted(caller) && (force || !locks::is_of_lock(id));
+        (is_plain && name_count <= INLINE_COUNT_MAX).then_some((id, name_count))
+    }
+
+    pub(super) async fn revoke(
         &self,
         caller: &Caller,
         text: &str,

@@ -29,6 +29,13 @@ pub(crate) enum Change {
     RemovePrefixes(Vec<String>),
     /// Removes all names that this pattern matches at their start, atomically.
     RemoveMatching(String),
+    /// Grants the lease with this id, for so many seconds.
+    GrantLease(LeaseId, f64),
+    /// Does what [`Service::revoke_lease`] does.
+    RevokeLease {
+        id: String,
+        force: bool,
+    },
 }
 
 /// A new entry.
@@ -58,16 +65,21 @@ pub(crate) enum Changed {
     Done,
     /// This many names were removed.
     Removed(u64),
+    Granted(LeaseId),
 }
 
 /// A change after its checks.
-enum Plan {
+pub(super) enum Plan {
     /// Nothing is to be changed.
     Known(Changed),
     Write(Command, Then),
     /// These take more than one step.
     RemovePrefixes(Vec<String>),
     RemoveMatching(String),
+    RevokeLease {
+        id: String,
+        force: bool,
+    },
 }
 
 /// The meaning of the reply to a command.
@@ -87,13 +99,10 @@ pub(in crate::service) enum Then {
     Removed,
     /// That of a removal that is refused if this name is not the client's own, or does not meet a condition.
     RemovedOnTerms(Name),
+    /// That of the grant of this lease, and of its revocation.
+    Granted(LeaseId),
+    Revoked(LeaseId),
 }
-
-/// Commands that are proposed together, with the meanings of their replies and their lines in the audit log.
-#[derive(Default)]
-struct Group(Vec<Command>, Vec<(Then, Audited)>);
-
-type Results = Vec<Result<Changed, ServiceError>>;
 
 impl Registration {
     /// Creates a registration that replaces, without a lease and without a condition.
@@ -114,6 +123,16 @@ impl Registration {
         self.name = format!("{}{:016x}", self.name, rand::random::<u64>());
         self.condition = vec![Term::Absent];
         self
+    }
+}
+
+impl Then {
+    /// Returns the lease of a registration.
+    pub(super) const fn lease(&self) -> Option<LeaseId> {
+        match self {
+            Self::RegisteredOnTerms { lease, .. } => *lease,
+            _ => None,
+        }
     }
 }
 
@@ -175,60 +194,15 @@ impl Service {
             let Plan::Write(command, then) = self.plan_registration(caller, new).await? else {
                 return Err(ServiceError::NameTaken(name));
             };
-            let lease = match then {
-                Then::RegisteredOnTerms { lease, .. } => lease,
-                _ => None,
-            };
+            let lease = then.lease();
             let written = self.replica.register(command, self.deadline()).await?;
             let entry = written.map_err(|refusal| self.refused(caller, then, refusal))?;
             audited.applied(&Reply::Done, Some(entry.revision));
-            let record = self.written_record(caller, (name, entry), lease);
-            if lease.is_some() && record.token.is_none() {
-                let reason =
-                    "the name was registered, but this node no longer has its fencing token";
-                return Err(ServiceError::OutcomeUnknown(reason.to_owned()));
-            }
-            Ok(record)
+            self.written_record(caller, (name, entry), lease)
         };
         let result = registering.await;
         audited.end(&result);
         result
-    }
-
-    /// Makes changes in their order, up to the first one that fails. Returns a result for each of those.
-    ///
-    /// Consecutive commands are proposed together. One that the registry may refuse is the last of its group.
-    pub(crate) async fn change_all(&self, caller: &Caller, changes: Vec<Change>) -> Results {
-        let mut results = Vec::with_capacity(changes.len());
-        let mut group = Group::default();
-        for change in changes {
-            let mut audited = self.audited(caller, || change.deed());
-            let plan = self.plan(caller, change).await;
-            if let Ok(Plan::Write(command, then)) = plan {
-                let may_be_refused = !matches!(then, Then::Registered | Then::Removed);
-                group.0.push(command);
-                group.1.push((then, audited));
-                if may_be_refused && !self.propose(caller, &mut group, &mut results).await {
-                    return results;
-                }
-                continue;
-            }
-            if !self.propose(caller, &mut group, &mut results).await {
-                audited.forget();
-                return results;
-            }
-            let result = match plan {
-                Ok(plan) => self.carry_out(caller, plan, &mut audited).await,
-                Err(error) => Err(error),
-            };
-            audited.end_change(&result);
-            results.push(result);
-            if results.last().is_some_and(Result::is_err) {
-                return results;
-            }
-        }
-        self.propose(caller, &mut group, &mut results).await;
-        results
     }
 
     /// Tells a client that may change a name whether it is registered, as its change would. Returns `None` if the client
@@ -284,7 +258,7 @@ impl Service {
         Ok(())
     }
 
-    async fn plan(&self, caller: &Caller, change: Change) -> Result<Plan, ServiceError> {
+    pub(super) async fn plan(&self, caller: &Caller, change: Change) -> Result<Plan, ServiceError> {
         Ok(match change {
             Change::Register(new) => return self.plan_registration(caller, new).await,
             Change::SetMetadata { name, mut tags } => {
@@ -322,6 +296,10 @@ impl Service {
             }
             Change::RemovePrefixes(prefixes) => Plan::RemovePrefixes(prefixes),
             Change::RemoveMatching(pattern) => Plan::RemoveMatching(pattern),
+            Change::GrantLease(id, seconds) => {
+                Plan::Write(self.plan_grant(caller, id, seconds)?.0, Then::Granted(id))
+            }
+            Change::RevokeLease { id, force } => Plan::RevokeLease { id, force },
         })
     }
 
@@ -407,7 +385,7 @@ impl Service {
         Err(ServiceError::TooLarge { len, max, detail })
     }
 
-    async fn carry_out(
+    pub(super) async fn carry_out(
         &self,
         caller: &Caller,
         plan: Plan,
@@ -426,33 +404,10 @@ impl Service {
             Plan::RemoveMatching(pattern) => {
                 Box::pin(self.remove_matching(caller, pattern, audited)).await
             }
+            Plan::RevokeLease { id, force } => Box::pin(self.revoke(caller, &id, force, audited))
+                .await
+                .map(Changed::Removed),
         }
-    }
-
-    /// Proposes the commands of `group`, and appends their results. Returns false if one has failed.
-    async fn propose(&self, caller: &Caller, group: &mut Group, results: &mut Results) -> bool {
-        let Group(commands, meanings) = std::mem::take(group);
-        if commands.is_empty() {
-            return true;
-        }
-        let (replies, failure) = self
-            .replica
-            .write_all_placed(commands, self.deadline())
-            .await;
-        let mut meanings = meanings.into_iter();
-        for ((reply, place), (then, mut audited)) in replies.into_iter().zip(meanings.by_ref()) {
-            audited.applied(&reply, place);
-            let result = self.finish(caller, then, reply);
-            audited.end_change(&result);
-            results.push(result);
-        }
-        if let Some(failure) = failure {
-            // The failure may stand for the commands after that one as well.
-            let result = Err(failure.into());
-            meanings.for_each(|(_, audited)| audited.end_change(&result));
-            results.push(result);
-        }
-        results.last().is_none_or(Result::is_ok)
     }
 
     /// Turns the reply to a command into the result of its change.
@@ -464,8 +419,9 @@ impl Service {
     ) -> Result<Changed, ServiceError> {
         match (reply, then) {
             (Reply::Removed(count), _) => Ok(Changed::Removed(count)),
-            (Reply::Done, Then::Removed | Then::RemovedOnTerms(_))
+            (Reply::Done, Then::Removed | Then::RemovedOnTerms(_) | Then::Revoked(_))
             | (Reply::Refused(Refusal::NotOwner), Then::Removed) => Ok(Changed::Removed(0)),
+            (Reply::Done, Then::Granted(id)) => Ok(Changed::Granted(id)),
             (Reply::Done, _) => Ok(Changed::Done),
             // A client that may not read is not told that the name exists.
             (Reply::Refused(Refusal::NotOwner), Then::RemovedOnTerms(_))
@@ -503,7 +459,9 @@ impl Service {
             (
                 RegisteredOnTerms {
                     lease: Some(id), ..
-                },
+                }
+                | Then::Granted(id)
+                | Then::Revoked(id),
                 refusal,
             ) => leases::refused(refusal, id),
             (_, Refusal::Pattern(text)) => ServiceError::PatternRefused(text),

@@ -63,10 +63,14 @@ impl Reader<'_> {
 impl Listing {
     /// Returns the turns in which this listing is to be made.
     pub(crate) fn turns(&self) -> Turns {
-        match self.selection {
-            Selection::Regex(_) => self.service.patterns.clone(),
-            _ => self.service.long_work.clone(),
+        match self.has_pattern() {
+            true => self.service.patterns.clone(),
+            false => self.service.long_work.clone(),
         }
+    }
+
+    pub(crate) const fn has_pattern(&self) -> bool {
+        matches!(self.selection, Selection::Regex(_))
     }
 
     /// Returns the approximate maximum number of bytes of names, URIs and tags in a list.

@@ -120,7 +120,7 @@ pub(crate) struct NameRecord {
     /// The fencing token, only with a lease: a decimal number below 2^63 that grows from registration to registration.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
-    pub(in crate::service) token: Option<String>,
+    token: Option<String>,
     /// The result of the health checks of its object.
     pub(crate) health: Health,
     /// The time since which it has that state. `null` while the state is unknown.
@@ -264,12 +264,17 @@ impl Service {
         caller: &Caller,
         (name, entry): (Name, Entry),
         lease: Option<LeaseId>,
-    ) -> NameRecord {
+    ) -> Result<NameRecord, ServiceError> {
         let health = match self.may_read(caller) {
             true => self.health_view().of(&entry.uri),
             false => NameHealth::default(),
         };
-        self.record_with((name, entry), self.revisions(), lease, health)
+        let record = self.record_with((name, entry), self.revisions(), lease, health);
+        if lease.is_some() && record.token.is_none() {
+            let reason = "the name was registered, but this node no longer has its fencing token";
+            return Err(ServiceError::OutcomeUnknown(reason.to_owned()));
+        }
+        Ok(record)
     }
 
     fn record_with(

@@ -6,11 +6,15 @@ use std::time::{Duration, Instant};
 use hearth_admin::access::Ask;
 use hearth_raft::COMMAND_LEN_MAX;
 use hearth_storage::pattern::STEP_COUNT_MAX;
-use hearth_storage::{Bounds, Command, Name, Pattern, Refusal, Reply, Revision, Selection, Steps};
+use hearth_storage::removal::covering;
+use hearth_storage::{
+    Bounds, Command, Name, NameSet, Pattern, Refusal, Reply, Revision, Selection, Steps,
+};
 
 use crate::service::access::permission::Reach;
 use crate::service::audit::audited::Audited;
 use crate::service::names::changes::Then;
+use crate::service::names::preparation::SMALL_COUNT_MAX;
 use crate::service::{Caller, Changed, Presence, Service, ServiceError};
 
 /// Maximum number of bytes of the names that are looked up for one removal.
@@ -29,6 +33,57 @@ const PAGE_LEN_MAX: usize = 4 << 20;
 
 /// The names of one client, by the text that each has as its owner.
 type OwnNames = BTreeMap<String, BTreeSet<Name>>;
+
+/// The names that a pattern was found to match.
+pub(super) struct Found {
+    /// Sorted. Those of a packed removal are only the ones that were found later.
+    pub(super) names: Vec<Name>,
+    /// Prefixes under which all names match.
+    prefixes: Vec<String>,
+    /// The other names of a packed removal.
+    sets: Option<Vec<NameSet>>,
+    /// The revision up to which the names are complete.
+    pub(super) as_of: Revision,
+}
+
+impl Found {
+    /// Packs the names. Takes a while.
+    fn packed(mut self) -> Self {
+        self.sets = Some(self.unpacked_as_sets());
+        self.names = Vec::new();
+        self
+    }
+
+    fn unpacked_as_sets(&self) -> Vec<NameSet> {
+        let is_packed = |name: &str| {
+            covering(&self.prefixes, name.as_bytes()).is_some()
+                || self.sets.iter().flatten().any(|set| set.contains(name))
+        };
+        NameSet::pack(
+            self.names
+                .iter()
+                .map(String::as_str)
+                .filter(|name| !is_packed(name)),
+        )
+    }
+
+    fn command(&self, pattern: &Pattern) -> Command {
+        let (prefix, as_of) = (pattern.literal_prefix().to_owned(), self.as_of);
+        match &self.sets {
+            Some(sets) => Command::RemovePacked {
+                prefixes: self.prefixes.clone(),
+                sets: [sets.clone(), self.unpacked_as_sets()].concat(),
+                prefix,
+                as_of,
+            },
+            None => Command::RemoveListed {
+                names: self.names.clone(),
+                prefix,
+                as_of,
+            },
+        }
+    }
+}
 
 impl Service {
     pub(in crate::service) async fn remove_prefixes(
@@ -53,6 +108,12 @@ impl Service {
             let names = self.own_names(caller, selections.collect()).await?;
             return self.remove_own(caller, names, audited).await;
         }
+        let is_small = self.applied_count()? <= SMALL_COUNT_MAX as u64
+            || self.count_if_small(caller, &prefixes).await?.is_some();
+        let _prepared = match is_small {
+            true => None,
+            false => Some(self.prepare_removal(&prefixes, &[]).await),
+        };
         let command = Command::RemovePrefix { prefixes };
         let reply = self.write(command, self.deadline(), audited).await?;
         self.finish(caller, Then::Removed, reply)
@@ -157,9 +218,7 @@ impl Service {
         pattern: String,
         audited: &mut Audited,
     ) -> Result<Changed, ServiceError> {
-        let deadline = self.deadline();
-        let parsing = move |_: &Presence| Pattern::parse(&pattern);
-        let pattern = self.patterns.run(caller.presence(), parsing).await?;
+        let pattern = self.parse_pattern(caller, pattern).await?;
         if let Some(prefix) = pattern.as_prefix() {
             return self
                 .remove_prefixes(caller, vec![prefix.to_owned()], audited)
@@ -181,30 +240,47 @@ impl Service {
                 false
             }
         };
-        let mut names = Vec::new();
-        let mut since = None;
-        let mut pause = CHANGED_PAUSE_MIN;
+        let (mut known, mut uses_prefixes) = (None::<Found>, true);
+        let (mut deadline, mut pause, mut prepared) = (self.deadline(), CHANGED_PAUSE_MIN, None);
         loop {
-            let (found, as_of) = self.matching(caller, &pattern, since).await?;
-            if !may_change_all && self.permit_each(caller, &found)?.is_some() {
+            let mut found = self.matching(caller, &pattern, known.as_ref()).await?;
+            if !may_change_all && self.permit_each(caller, &found.names)?.is_some() {
                 return self
                     .remove_own_matching(caller, pattern, false, audited)
                     .await;
             }
-            names.extend(found);
-            if since.is_some() {
-                // A name that was removed and created again is in the list twice.
-                names.sort_unstable();
-                names.dedup();
-                check_removal_len(&names)?;
+            match known.take() {
+                // A new name that does not match has one of the prefixes.
+                Some(known) if known.sets.is_some() && known.prefixes != found.prefixes => {
+                    uses_prefixes = false;
+                    drop(prepared.take());
+                    continue;
+                }
+                Some(known) => {
+                    found.sets = known.sets;
+                    // A name that was removed and created again is in the list twice.
+                    found.names.extend(known.names);
+                    found.names.sort_unstable();
+                    found.names.dedup();
+                    check_removal_len(&found.names)?;
+                }
+                None if found.names.len() > SMALL_COUNT_MAX && self.use_latest_rules().await => {
+                    found.prefixes.retain(|_| uses_prefixes);
+                    found = self
+                        .patterns
+                        .run(caller.presence(), |_| found.packed())
+                        .await;
+                    let sets = found.sets.as_deref().unwrap_or_default();
+                    prepared = Some(self.prepare_removal(&found.prefixes, sets).await);
+                    deadline = self.deadline();
+                }
+                None => {}
             }
-            let command = Command::RemoveListed {
-                names: names.clone(),
-                prefix: prefix.clone(),
-                as_of,
-            };
-            match self.write(command, deadline, audited).await? {
-                Reply::Refused(Refusal::Changed) => since = Some(as_of),
+            match self
+                .write(found.command(&pattern), deadline, audited)
+                .await?
+            {
+                Reply::Refused(Refusal::Changed) => known = Some(found),
                 reply => return self.finish(caller, Then::Removed, reply),
             }
             if Instant::now() + pause >= deadline {
@@ -218,6 +294,15 @@ impl Service {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(CHANGED_PAUSE_MAX);
         }
+    }
+
+    pub(super) async fn parse_pattern(
+        &self,
+        caller: &Caller,
+        pattern: String,
+    ) -> Result<Pattern, ServiceError> {
+        let parsing = move |_: &Presence| Pattern::parse(&pattern);
+        Ok(self.patterns.run(caller.presence(), parsing).await?)
     }
 
     /// Checks that `caller` may change each of these names. Returns an owner instead if it may change one of them only as
@@ -234,14 +319,15 @@ impl Service {
         forbidden.map_or(Ok(None), |name| self.check_change(caller, name))
     }
 
-    /// Returns the names that a pattern matches, and the revision up to which they are complete. If `since` is
-    /// given, only names that were created after it are matched.
-    async fn matching(
+    /// Returns the names that a pattern matches. If some are `known`, only those that were created since are matched.
+    pub(super) async fn matching(
         &self,
         caller: &Caller,
         pattern: &Pattern,
-        since: Option<Revision>,
-    ) -> Result<(Vec<Name>, Revision), ServiceError> {
+        known: Option<&Found>,
+    ) -> Result<Found, ServiceError> {
+        let since = known.map(|known| known.as_of);
+        let mut prefixes = known.map(|it| it.prefixes.clone()).unwrap_or_default();
         let (replica, pattern) = (self.replica.clone(), pattern.clone());
         let steps = match since {
             None => Steps::default(),
@@ -254,10 +340,16 @@ impl Service {
                 is_given_up: &|| presence.is_gone(),
                 owner: None,
             };
-            replica.matching(&pattern, since, bounds)
+            let found = replica.matching(&pattern, since, &mut prefixes, bounds)?;
+            let (names, as_of) = found.map_err(|refusal| of_removal(refusal.into()))?;
+            Ok(Found {
+                names,
+                prefixes,
+                sets: None,
+                as_of,
+            })
         };
-        let found = self.patterns.run(caller.presence(), look).await?;
-        found.map_err(|refusal| of_removal(refusal.into()))
+        self.patterns.run(caller.presence(), look).await
     }
 }
 

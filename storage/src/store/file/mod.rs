@@ -222,8 +222,8 @@ impl FileStore {
             })?;
         }
         for name in removal.names() {
-            if let Some(entry) = view.entry(name)? {
-                take(name, &entry);
+            if let Some(entry) = view.entry(&name)? {
+                take(&name, &entry);
             }
         }
         // A name can be given by itself and by its prefix.

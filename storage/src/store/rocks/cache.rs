@@ -9,8 +9,12 @@
 //! Until the cache is full, each miss also reads the next few entries of the registry. After a restart it thus
 //! fills long before each name was asked for, and a store that nobody asks takes no memory.
 //!
+//! While it has all entries, it also serves [scans](scan), several times as fast as RocksDB.
+//!
 //! An entry takes one allocation: whether it was used lately, its layout, the length of its name (u16), the name, and
 //! the payload of its record.
+
+mod scan;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -67,22 +71,33 @@ struct Record(Box<[u8]>);
 impl Record {
     /// Returns `None` for an entry that is too large.
     fn new(name: &str, entry: &Entry) -> Option<Self> {
-        let len = HEAD_LEN + name.len() + format::entry_len(entry);
+        let (version, len) = (format::entry_version(entry), format::entry_len(entry));
+        Self::with_payload(name, version, len, |bytes| {
+            format::write_entry(bytes, entry)
+        })
+    }
+
+    fn with_payload(
+        name: &str,
+        version: u8,
+        len: usize,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> Option<Self> {
+        let len = HEAD_LEN + name.len() + len;
         let name_len = u16::try_from(name.len()).ok()?;
         (len <= RECORD_LEN_MAX).then(|| {
             let mut bytes = Vec::with_capacity(len);
-            bytes.extend_from_slice(&[0, format::entry_version(entry)]);
+            bytes.extend_from_slice(&[0, version]);
             bytes.extend_from_slice(&name_len.to_ne_bytes());
             bytes.extend_from_slice(name.as_bytes());
-            format::write_entry(&mut bytes, entry);
+            write(&mut bytes);
             Self(bytes.into())
         })
     }
 
     /// Returns the name and the payload.
     fn parts(&self) -> (&[u8], &[u8]) {
-        let name_len = u16::from_ne_bytes([self.0[2], self.0[3]]);
-        self.0[HEAD_LEN..].split_at(name_len.into())
+        parts_of(&self.0)
     }
 
     fn name(&self) -> &[u8] {
@@ -107,6 +122,17 @@ impl Record {
         let len = self.0.len();
         len.next_multiple_of((len.next_power_of_two() / 8).max(16))
     }
+}
+
+/// Returns the name and the payload in the bytes of a [`Record`].
+fn parts_of(record: &[u8]) -> (&[u8], &[u8]) {
+    let name_len = u16::from_ne_bytes([record[2], record[3]]);
+    record[HEAD_LEN..].split_at(name_len.into())
+}
+
+/// Returns the number of the shard for a hash. Its table uses the lowest and the highest bits.
+fn shard_number(hash: u64) -> usize {
+    (hash >> 24) as usize % SHARD_COUNT
 }
 
 impl Shard {
@@ -207,10 +233,11 @@ impl EntryCache {
 
     /// Keeps an entry that was read after [`Self::writes`] had this value.
     fn keep(&self, writes: u64, name: &str, entry: &Entry) -> Kept {
-        let hash = self.hash(name.as_bytes());
-        let Some(record) = Record::new(name, entry) else {
-            return Kept::WithRoom;
-        };
+        Record::new(name, entry).map_or(Kept::WithRoom, |record| self.keep_record(writes, record))
+    }
+
+    fn keep_record(&self, writes: u64, record: Record) -> Kept {
+        let hash = self.hash(record.name());
         // A write that begins after this check waits for the lock before it takes the name out.
         let mut shard = self.shard(hash);
         if self.writes.load(SeqCst) != writes {
@@ -248,6 +275,11 @@ impl EntryCache {
         write()
     }
 
+    /// Returns a number that differs after each write.
+    pub(super) fn write_count(&self) -> u64 {
+        self.writes.load(SeqCst)
+    }
+
     /// Returns the bytes in use.
     pub(super) fn len(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().len()).sum()
@@ -258,8 +290,11 @@ impl EntryCache {
     }
 
     fn shard(&self, hash: u64) -> MutexGuard<'_, Shard> {
-        // The table uses the lowest and the highest bits.
-        let mut shard = self.shards[(hash >> 24) as usize % SHARD_COUNT].lock();
+        self.shard_at(shard_number(hash))
+    }
+
+    fn shard_at(&self, number: usize) -> MutexGuard<'_, Shard> {
+        let mut shard = self.shards[number].lock();
         let era = self.era.load(SeqCst);
         if shard.era != era {
             *shard = Shard {

@@ -70,6 +70,11 @@ impl Keys {
         }
     }
 
+    /// Lets the range end at `key`, unless it ends earlier.
+    pub(super) fn end_before(&mut self, key: Vec<u8>) {
+        self.last = self.last.take().into_iter().chain([key]).min();
+    }
+
     fn joined(self, other: Self) -> Self {
         Self {
             first: self.first.min(other.first),

@@ -19,16 +19,14 @@ use parking_lot::{Condvar, Mutex, RwLock};
 use rocksdb::{ReadOptions, WriteBatch};
 
 use super::data_dir::at;
-use super::database::{Fixed, record_name};
+use super::database::Fixed;
 use super::generation::{Families, Generation, created_key, index_key, name_in, successor};
+use super::removals::{Removals, Waiting, record_key};
 use crate::crash::crash_point;
 use crate::error::StoreError;
 use crate::format;
-use crate::model::{Entry, Name, Revision};
+use crate::model::Entry;
 use crate::removal::Removal;
-
-/// Prefix of the keys of removal records in `sm_meta`; `before` follows, big-endian.
-pub(super) const RECORDS: &[u8] = b"removal/";
 
 /// Maximum number of names that one batch erases, and of names that are examined for it.
 const ERASED_COUNT_MAX: usize = 1000;
@@ -38,65 +36,8 @@ const VISITED_COUNT_MAX: usize = 10_000;
 const ERASED_LEN_MAX: usize = 64 << 10;
 
 /// Maximum number of removals that wait to be erased: each lookup is compared with all of them. When it is
-/// reached, the first one is finished before another one is written.
+/// reached, the smallest one is finished before another one is written.
 pub(super) const WAITING_COUNT_MAX: usize = 16;
-
-/// The removals that are not erased yet, oldest first.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Removals(Vec<Arc<Removal>>);
-
-impl Removals {
-    /// Reads the removals from their records.
-    pub(super) fn load(fixed: &Fixed) -> Result<Self, StoreError> {
-        let database = fixed.borrow_owner();
-        let meta = &fixed.borrow_dependent().state_meta;
-        let mut found = Vec::new();
-        let mut iterator = database.db.raw_iterator_cf(meta);
-        iterator.seek(RECORDS);
-        while let Some((key, record)) = iterator.item().filter(|(key, _)| key.starts_with(RECORDS))
-        {
-            let removal = format::unseal(record)
-                .and_then(Removal::read)
-                .map_err(|reason| StoreError::corrupt(record_name(key), reason));
-            found.push(Arc::new(database.decoded(removal)?));
-            iterator.next();
-        }
-        database.read(iterator.status())?;
-        Ok(Self(found))
-    }
-
-    /// Returns true if an entry under this name may be hidden.
-    pub(super) fn cover(&self, name: &str) -> bool {
-        self.0.iter().any(|removal| removal.covers(name))
-    }
-
-    /// Returns true if the entry of this name that was created at `created` is hidden.
-    pub(super) fn take(&self, name: &str, created: Revision) -> bool {
-        self.0.iter().any(|removal| removal.takes(name, created))
-    }
-
-    pub(super) fn count(&self) -> usize {
-        self.0.len()
-    }
-
-    pub(super) fn push(&mut self, removal: Arc<Removal>) {
-        self.0.push(removal);
-    }
-
-    fn first(&self) -> Option<&Arc<Removal>> {
-        self.0.first()
-    }
-
-    fn finish(&mut self, removal: &Removal) {
-        self.0.retain(|one| one.before() != removal.before());
-    }
-}
-
-/// Returns the key of a removal's record. No two removals share a key: they are written one after the other,
-/// each for later commands.
-pub(super) fn record_key(removal: &Removal) -> Vec<u8> {
-    [RECORDS, &removal.before().to_be_bytes()].concat()
-}
 
 /// The present state.
 pub(super) struct Current {
@@ -115,13 +56,13 @@ pub(super) struct Context {
 }
 
 impl Context {
-    /// Returns a task for the first removal that waits, in the present generation.
-    fn next(&self) -> Option<Task> {
+    /// Returns a task for one of the removals that wait, in the present generation.
+    fn task(&self, choose: fn(&Removals) -> Option<&Arc<Waiting>>) -> Option<Task> {
         let current = self.current.read();
-        let removal = Arc::clone(current.removals.first()?);
+        let waiting = Arc::clone(choose(&current.removals)?);
         Some(Task {
             generation: Arc::clone(&current.generation),
-            removal,
+            waiting,
             at: Place::default(),
         })
     }
@@ -133,12 +74,13 @@ impl Context {
         database.compactions.make_due(database, &generation)
     }
 
-    /// Erases all of the first removal that waits. The caller must hold the writer's lock.
-    pub(super) fn finish_first(&self) -> Result<(), StoreError> {
-        let Some(mut task) = self.next() else {
+    /// Erases all of the smallest removal that waits. The caller must hold the writer's lock.
+    pub(super) fn finish_smallest(&self) -> Result<(), StoreError> {
+        let Some(mut task) = self.task(Removals::smallest) else {
             return Ok(());
         };
         while !task.step(self)? {}
+        self.current.write().removals.finish(&task.waiting);
         Ok(())
     }
 }
@@ -146,16 +88,16 @@ impl Context {
 /// A removal that is being erased.
 struct Task {
     generation: Arc<Generation>,
-    removal: Arc<Removal>,
+    waiting: Arc<Waiting>,
     at: Place,
 }
 
 /// The progress of a task.
 #[derive(Default)]
 struct Place {
-    /// Index into the prefixes, followed by the single names.
+    /// Index into the prefixes, followed by the lists of single names.
     target: usize,
-    /// The first name with that prefix that is left.
+    /// The first name of that target that is left.
     from: Vec<u8>,
 }
 
@@ -233,10 +175,11 @@ impl Task {
             return Ok(false);
         }
         let meta = &context.fixed.borrow_dependent().state_meta;
-        portion.batch.delete_cf(meta, record_key(&self.removal));
+        portion
+            .batch
+            .delete_cf(meta, record_key(&self.waiting.removal));
         database.write(portion.batch)?;
         crash_point("erase-finished");
-        context.current.write().removals.finish(&self.removal);
         Ok(true)
     }
 
@@ -244,7 +187,7 @@ impl Task {
     fn fill(&mut self, context: &Context, portion: &mut Portion) -> Result<bool, StoreError> {
         let database = context.fixed.borrow_owner();
         let families = self.generation.families();
-        let removal = &self.removal;
+        let removal = &self.waiting.removal;
         while let Some(prefix) = removal.prefixes().get(self.at.target) {
             let mut options = ReadOptions::default();
             options.fill_cache(false);
@@ -269,15 +212,22 @@ impl Task {
             self.at.from.clear();
         }
         let prefix_count = removal.prefixes().len();
-        while let Some(name) = removal.names().get(self.at.target - prefix_count) {
-            if portion.is_full() {
-                return Ok(false);
-            }
-            let found = database.db.get_pinned_cf(&families.state, name);
-            if let Some(record) = database.read(found)? {
-                database.decoded(portion.visit(families, removal, name, &record))?;
+        while self.at.target - prefix_count < removal.list_count() {
+            for name in removal.names_from(self.at.target - prefix_count, &self.at.from) {
+                if portion.is_full() {
+                    self.at.from = name.into();
+                    return Ok(false);
+                }
+                let found = database.db.get_pinned_cf(&families.state, &name);
+                match database.read(found)? {
+                    Some(record) => {
+                        database.decoded(portion.visit(families, removal, &name, &record))?
+                    }
+                    None => portion.visited_count += 1,
+                }
             }
             self.at.target += 1;
+            self.at.from.clear();
         }
         Ok(true)
     }
@@ -363,7 +313,7 @@ impl Signal {
         database.compactions.merge_small_tables(database);
         let mut pause = None;
         while self.wait(pause) {
-            while let Some(mut task) = context.next() {
+            while let Some(mut task) = context.task(Removals::first) {
                 loop {
                     if !self.sleep(context.pause) {
                         return;
@@ -379,7 +329,10 @@ impl Signal {
                         Err(_) => return,
                     }
                 }
-                task.log();
+                // Until the tombstones are gone, scans jump over them as they did over the hidden entries.
+                context.compact();
+                context.current.write().removals.finish(&task.waiting);
+                tracing::debug!(before = %task.waiting.removal.before(), "a large removal is erased");
             }
             pause = context.compact();
         }
@@ -401,17 +354,5 @@ impl Signal {
         self.changed
             .wait_while_for(&mut wanted, |wanted| !wanted.stop, pause);
         !wanted.stop
-    }
-}
-
-impl Task {
-    fn log(&self) {
-        let names: &[Name] = self.removal.names();
-        tracing::debug!(
-            prefix_count = self.removal.prefixes().len(),
-            name_count = names.len(),
-            before = %self.removal.before(),
-            "a large removal is erased"
-        );
     }
 }

@@ -37,6 +37,7 @@ pub mod lost_writes;
 mod newest_wal;
 mod options;
 mod record_check;
+mod removals;
 mod scan;
 mod state;
 mod sync;
@@ -44,6 +45,7 @@ mod synced;
 mod tail;
 mod tuning;
 mod verify;
+mod view;
 mod wal;
 
 use std::fmt;
@@ -63,9 +65,10 @@ pub use self::verify::{EntryJudge, Findings};
 use self::cache::EntryCache;
 use self::data_dir::DataDir;
 use self::database::{Database, EVENTS, Fixed, FixedFamilies, LOG, LOG_META, STATE_META};
-use self::erase::{Context, Current, Eraser, Removals};
+use self::erase::{Context, Current, Eraser};
 use self::history::Kept;
 use self::log::{LogEnds, RocksLog};
+use self::removals::Removals;
 use self::sync::Syncer;
 use self::synced::ForLog;
 use crate::crash::crash_point;
@@ -90,7 +93,7 @@ pub struct RocksStore {
 struct Shared {
     fixed: Arc<Fixed>,
     /// Visible entries of the present generation; none that a large removal hides.
-    cache: EntryCache,
+    cache: Arc<EntryCache>,
     /// Read-locked by every lookup in the database; write-locked while a snapshot takes over, or a large removal begins or
     /// ends.
     current: Arc<RwLock<Current>>,
@@ -168,7 +171,7 @@ impl RocksStore {
         Ok(Self {
             shared: Arc::new(Shared {
                 fixed,
-                cache: EntryCache::new(options.entry_cache_len()),
+                cache: Arc::new(EntryCache::new(options.entry_cache_len())),
                 current,
                 next_generation,
                 state_writer,

@@ -8,7 +8,7 @@ use rocksdb::{DBRawIteratorWithThreadMode, ReadOptions};
 
 use super::compactions::{Keys, clock};
 use super::database::{Database, Db, Family};
-use super::generation::{Kind, successor};
+use super::generation::Kind;
 
 /// Number of records that a scan may skip, and that it may skip for each move, before it counts as wasteful.
 const SKIPPED_COUNT_FREE: u64 = 64;
@@ -16,7 +16,7 @@ const SKIPPED_PER_MOVE: u64 = 3;
 
 type Iter<'a> = DBRawIteratorWithThreadMode<'a, Db>;
 
-/// An iterator over the keys with one prefix.
+/// An iterator over a range of keys.
 pub(super) struct Scan<'a> {
     database: &'a Database,
     /// `None` outside of a generation.
@@ -32,15 +32,13 @@ pub(super) struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    /// Returns a scan of the keys that start with `prefix` and are not below `from`. It stands at none of them.
+    /// Returns a scan of these keys, without the last. It stands at none of them.
     pub(super) fn new(
         database: &'a Database,
         (family, kind): (&Family<'_>, Option<Kind>),
         mut options: ReadOptions,
-        prefix: &[u8],
-        from: &[u8],
+        Keys { first, last }: Keys,
     ) -> Self {
-        let (first, last) = (prefix.max(from).to_vec(), successor(prefix));
         options.set_iterate_lower_bound(first.clone());
         if let Some(end) = last.clone() {
             options.set_iterate_upper_bound(end);
@@ -57,6 +55,10 @@ impl<'a> Scan<'a> {
             skipped_count: 0,
             last_skipped_count: 0,
         }
+    }
+
+    pub(super) fn has_within_bounds(&self, key: &[u8]) -> bool {
+        *self.keys.first <= *key && self.keys.last.as_deref().is_none_or(|last| key < last)
     }
 
     pub(super) fn seek_to_first(&mut self) {

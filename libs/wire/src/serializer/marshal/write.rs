@@ -1,11 +1,9 @@
 //! The marshal writer. It writes version 2 codes only, and no references.
 
-use std::borrow::Borrow;
-
 use num_bigint::{BigInt, Sign};
 
 use super::super::classes::{self, StateItem};
-use super::super::{pairs, utf8};
+use super::super::{DictItems, utf8};
 use super::{DIGIT_BASE, DIGIT_BITS};
 use crate::{Dialect, EncodeError, Uri, Value};
 
@@ -43,11 +41,11 @@ pub(in crate::serializer) fn encode(
         Value::List(items) => write_row(dialect, b'[', items, out)?,
         Value::Set(items) => write_row(dialect, b'<', items, out)?,
         Value::FrozenSet(items) => write_row(dialect, b'>', items, out)?,
-        Value::Dict(items) => write_dict(dialect, pairs(items), out)?,
+        Value::Dict(items) => write_dict(dialect, items.iter(), out)?,
         Value::Uri(uri) => write_uri(dialect, uri, out)?,
         Value::Exception(_) | Value::ExceptionWrapper(_) | Value::Object(_) => {
             let items = classes::flatten(dialect, value)?;
-            write_dict(dialect, pairs(&items), out)?;
+            write_dict(dialect, items.iter(), out)?;
         }
     }
     Ok(())
@@ -91,15 +89,15 @@ fn write_row(
 }
 
 /// Appends a dict as [`encode`] does, from an iterator, so that the items need not be in memory together.
-pub(in crate::serializer) fn write_dict<V: Borrow<Value>>(
+pub(in crate::serializer) fn write_dict(
     dialect: Dialect,
-    items: impl Iterator<Item = (V, V)>,
+    mut items: impl DictItems,
     out: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     out.push(b'{');
-    for (key, value) in items {
-        encode(dialect, key.borrow(), out)?;
-        encode(dialect, value.borrow(), out)?;
+    while let Some((key, value)) = items.next_item() {
+        encode(dialect, key, out)?;
+        encode(dialect, value, out)?;
     }
     out.push(b'0');
     Ok(())

@@ -1,12 +1,10 @@
 //! The MessagePack writer.
 
-use std::borrow::Borrow;
-
 use num_bigint::BigInt;
 use rmp::encode as rmp_write;
 
+use super::super::DictItems;
 use super::super::classes::{self, StateItem};
-use super::super::pairs;
 use super::extension;
 use crate::{Dialect, EncodeError, Uri, Value};
 
@@ -42,7 +40,7 @@ pub(in crate::serializer) fn encode(
                 encode(dialect, item, out)?;
             }
         }
-        Value::Dict(items) => write_map(dialect, pairs(items), out)?,
+        Value::Dict(items) => write_map(dialect, items.iter(), out)?,
         Value::Uri(uri) => write_uri(dialect, uri, out)?,
         Value::Ellipsis
         | Value::SurrogateStr(_)
@@ -51,7 +49,7 @@ pub(in crate::serializer) fn encode(
         | Value::ExceptionWrapper(_)
         | Value::Object(_) => {
             let items = classes::flatten(dialect, value)?;
-            write_map(dialect, pairs(&items), out)?;
+            write_map(dialect, items.iter(), out)?;
         }
     }
     Ok(())
@@ -86,15 +84,15 @@ fn write_text(text: &str, out: &mut Vec<u8>) -> Result<(), EncodeError> {
 }
 
 /// Appends a dict as [`encode`] does, from an iterator, so that the items need not be in memory together.
-pub(in crate::serializer) fn write_map<V: Borrow<Value>>(
+pub(in crate::serializer) fn write_map(
     dialect: Dialect,
-    items: impl ExactSizeIterator<Item = (V, V)>,
+    mut items: impl DictItems,
     out: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
-    written(rmp_write::write_map_len(out, check_len(items.len())?));
-    for (key, value) in items {
-        encode(dialect, key.borrow(), out)?;
-        encode(dialect, value.borrow(), out)?;
+    written(rmp_write::write_map_len(out, check_len(items.left())?));
+    while let Some((key, value)) = items.next_item() {
+        encode(dialect, key, out)?;
+        encode(dialect, value, out)?;
     }
     Ok(())
 }

@@ -4,12 +4,10 @@
 //! protocol 3 on the names are those of Python 3, and bytes have opcodes of their own; protocol 4 makes short
 //! texts and sets shorter.
 
-use std::borrow::Borrow;
-
 use num_bigint::BigInt;
 
 use super::opcode as op;
-use crate::serializer::{pairs, utf8};
+use crate::serializer::{DictItems, utf8};
 use crate::uri::UriObject;
 use crate::{Dialect, EncodeError, Exception, ExceptionClass, Family, Uri, Value};
 
@@ -32,7 +30,7 @@ pub(in crate::serializer) fn encode(
 /// Appends a dict as [`encode`] does, from an iterator, so that the items need not be in memory together.
 pub(in crate::serializer) fn encode_dict(
     dialect: Dialect,
-    items: impl Iterator<Item = (Value, Value)>,
+    items: impl DictItems,
     out: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let mut writer = Writer::start(dialect, out);
@@ -82,7 +80,7 @@ impl<'o> Writer<'o> {
             Value::List(items) => self.list(items)?,
             Value::Set(items) => self.set(items)?,
             Value::FrozenSet(items) => self.frozen_set(items)?,
-            Value::Dict(items) => self.dict(pairs(items))?,
+            Value::Dict(items) => self.dict(items.iter())?,
             Value::Uri(uri) => self.uri(uri)?,
             Value::Exception(exception) => self.exception(exception)?,
             Value::ExceptionWrapper(exception) => {
@@ -228,14 +226,11 @@ impl<'o> Writer<'o> {
         Ok(())
     }
 
-    fn dict<V: Borrow<Value>>(
-        &mut self,
-        items: impl Iterator<Item = (V, V)>,
-    ) -> Result<(), EncodeError> {
+    fn dict(&mut self, mut items: impl DictItems) -> Result<(), EncodeError> {
         self.out.extend_from_slice(&[op::EMPTY_DICT, op::MARK]);
-        for (key, value) in items {
-            self.value(key.borrow())?;
-            self.value(value.borrow())?;
+        while let Some((key, value)) = items.next_item() {
+            self.value(key)?;
+            self.value(value)?;
         }
         self.out.push(op::SETITEMS);
         Ok(())
