@@ -3,8 +3,8 @@
 SHELL := /bin/bash
 
 # Arguments that `make run` passes to hearthd, such as ARGS="-n 0.0.0.0 -s rocksdb:/var/lib/hearth".
-# `make compare` passes them to scripts/measure/compare.py, such as ARGS="--only targets", and `make test-deploy`
-# to scripts/deploy/run.py.
+# `make compare` passes them to scripts/measure/compare.py, such as ARGS="--only targets", and `make breadth`
+# and `make test-deploy` to their scripts.
 ARGS ?=
 # The port of the first node of `make cluster`.
 PORT := 9090
@@ -13,7 +13,7 @@ ARCH := $(shell uname -m)
 # `make install` copies the programs into PREFIX/bin.
 PREFIX := /usr/local
 
-.PHONY: run cluster build install test test-ci test-full test-search test-repeat test-deploy test-platforms lint docs compare wheel dist help
+.PHONY: run cluster build install test test-ci test-full test-search test-repeat test-deploy test-platforms lint docs compare breadth wheel dist help
 
 # Both packages also for one program, so that their dependencies are compiled with the same features, once.
 BUILD := scripts/cargo.sh build --release --locked --package hearth-node --package hearth-cli
@@ -77,9 +77,13 @@ docs: ## Build the manual as a site into target/site; fails on a broken link or 
 	PATH="$${HEARTH_VENV:-$${XDG_CACHE_HOME:-$$HOME/.cache}/hearth/venv}/bin:$$PATH" python -B scripts/docs/build.py
 	@echo "To read it with search: python3 -m http.server --bind localhost --directory target/site"
 
-compare: build ## Measure Hearth beside ZooKeeper, etcd and pyro4-ns, and print the tables of docs/internals/performance.md
+compare: build ## Measure Hearth beside ZooKeeper, etcd and Pyro, and print the tables of docs/internals/performance.md
 	scripts/setup.sh compare
 	@exec scripts/measure/compare.py --programs "$$(scripts/build/target_dir.sh)/release" $(ARGS)
+
+breadth: build ## Time each job through each interface beside Pyro's name servers, and print the worst ratios first
+	scripts/setup.sh test
+	@exec "$$(scripts/test/find.sh python)" -B scripts/measure/breadth.py --programs "$$(scripts/build/target_dir.sh)/release" $(ARGS)
 
 wheel: ## Build the Python wheel for glibc 2.28 into target/wheels; ARCH=aarch64 for Arm, ARCH=windows for Windows
 	scripts/setup.sh wheel $(ARCH)

@@ -25,7 +25,7 @@ def measure(options: Namespace, history: str) -> dict[str, Figures]:
         servers = {
             "aged": bench.launch(nodes.Single(folder)),
             "new": bench.launch(nodes.Single(folder)),
-            "pyro5": bench.enter_context(peers.Pyro5(folder, options.python)),
+            "pyro5": bench.enter_context(peers.Pyro(folder, options.python, "Pyro5")),
         }
         addresses = {name: [server.endpoints[0], server.pid] for name, server in servers.items()}
         plan = json.dumps({**vars(options), "history": history, "servers": addresses})

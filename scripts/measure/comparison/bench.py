@@ -126,7 +126,7 @@ class Bench(contextlib.ExitStack):
     def fill(self, system: System) -> float:
         """Registers the system's names, and returns the seconds that this took."""
         # A Pyro client sends batches.
-        clients = 4 if system.protocol == "pyro4" else 64
+        clients = 4 if system.protocol.startswith("pyro") else 64
         figures = self.loadgen("fill", target=system.target(), names=system.name_count, clients=clients)
         settle(system.servers.pids())
         return figures["seconds"]

@@ -21,6 +21,8 @@ import nodes
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "hearth")
 LOOPBACK = ("127.0.0.1",) * 3
+SERVER_TYPES = ("thread", "multiplex")
+SERIALIZERS = "serpent,json,marshal,msgpack,pickle"
 ETCD_VERSION_MIN = (3, 5)
 ZOOKEEPER_VERSION_MIN = (3, 8)
 # ZooKeeper begins a log with each snapshot. Its own purge keeps three snapshots and the log before them.
@@ -101,26 +103,27 @@ def _ask(endpoint: str, request: bytes) -> bytes:
         return b""
 
 
-class Pyro4(nodes.Node):
-    def __init__(self, folder: str, python: str, is_durable: bool) -> None:
+class Pyro(nodes.Node):
+    """The name server of `Pyro4` or `Pyro5`."""
+
+    def __init__(
+        self, folder: str, python: str, pyro: str, server_type: str = "thread", is_durable: bool = False
+    ) -> None:
         self.homes: list[str] = []
         storage = "memory"
         if is_durable:
             self.homes = [tempfile.mkdtemp(prefix="data", dir=folder)]
             storage = f"sql:{self.homes[0]}/names.sqlite"
+        self.label = f"`{pyro.lower()}-ns{' -s sql:' * is_durable}`, {server_type}"
         (port,) = nodes.free_ports(1)
         self.endpoints = [f"127.0.0.1:{port}"]
-        # Each connection needs a thread, and the default of 40 is fewer than the clients.
-        command = ["env", "PYRO_THREADPOOL_SIZE=200", python, "-u", "-m", "Pyro4.naming"]
+        # Each connection needs a thread, and the default of Pyro4 is fewer than the clients.
+        command = ["env", "PYRO_THREADPOOL_SIZE=200", f"PYRO_SERVERTYPE={server_type}"]
+        if pyro == "Pyro4":
+            command += [f"PYRO_SERIALIZERS_ACCEPTED={SERIALIZERS}", python, "-u", "-m", "Pyro4.naming"]
+        else:
+            command += [python, "-u", "-m", "Pyro5.nameserver"]
         super().__init__(port, folder, [*command, "-n", "127.0.0.1", "-p", str(port), "-x", "-s", storage])
-
-
-class Pyro5(nodes.Node):
-    def __init__(self, folder: str, python: str) -> None:
-        (port,) = nodes.free_ports(1)
-        self.endpoints = [f"127.0.0.1:{port}"]
-        command = [python, "-u", "-m", "Pyro5.nameserver"]
-        super().__init__(port, folder, [*command, "-n", "127.0.0.1", "-p", str(port), "-x"])
 
 
 class Echo(nodes.Node):

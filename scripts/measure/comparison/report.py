@@ -25,9 +25,13 @@ LOAD_HEADER = ["load", "server", *LOAD_COLUMNS.values(), "Hearth's ratio"]
 
 def _load_rows(load: str, found: Mapping[str, Figures]) -> list[list[str]]:
     rows = []
+    pyros = [name for name in found if name.startswith("`pyro")]
+    fastest = max(pyros, key=lambda name: found[name]["rate"], default=None)
     for name, figures in found.items():
         cells = [number(figures[key]) if key in figures else "" for key in LOAD_COLUMNS]
         ratio = f"{found['Hearth']['rate'] / figures['rate']:.2f}"
+        if name == fastest:
+            ratio = f"**{ratio}**"
         rows.append([load, name, *cells, ""] if name == "Hearth" else ["", name, *cells, ratio])
     return rows
 
@@ -174,8 +178,8 @@ class Section(NamedTuple):
 
 
 SECTIONS = {
-    "targets": Section("Targets", Report.targets, ("ZooKeeper", "etcd", "Pyro4")),
-    "single": Section("Single node", Report.single, ("Pyro4",)),
+    "targets": Section("Targets", Report.targets, ("ZooKeeper", "etcd", "Pyro4", "Pyro5")),
+    "single": Section("Single node", Report.single, ("Pyro4", "Pyro5")),
     "cluster": Section("Three nodes", Report.cluster, ("ZooKeeper", "etcd")),
     "delays": Section("Slow links and disks", Report.delays, ("ZooKeeper", "etcd")),
     "failover": Section("Failover", Report.failover, ("ZooKeeper", "etcd")),

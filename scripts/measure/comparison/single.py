@@ -1,10 +1,11 @@
-"""Measurements of a single node: beside pyro4-ns and the echo server, with TLS, and with idle connections."""
+"""Measurements of a single node: beside both Pyros and the echo server, with TLS, and with idle connections."""
 
 # nodes.py has no type annotations.
 # mypy: allow-untyped-calls
 
 from __future__ import annotations
 
+import itertools
 import math
 from argparse import Namespace
 from pathlib import Path
@@ -12,10 +13,10 @@ from pathlib import Path
 import nodes
 
 from . import initialised, peers
-from .bench import Bench, System, progress, run_json
+from .bench import NAME_COUNT, Bench, System, progress, run_json
 from .tables import Figures
 
-# pyro4-ns syncs each registration of a batch, so more names would take it long to register.
+# Pyro syncs each registration of a batch, so more names would take it long to register.
 DURABLE_NAME_COUNT = 1000
 
 
@@ -23,12 +24,21 @@ def _initialised(bench: Bench) -> initialised.Initialised:
     return initialised.Initialised(bench.folder(), ["127.0.0.1"])
 
 
+def _start_pyros(bench: Bench, name_count: int, is_durable: bool) -> dict[str, System]:
+    """Starts the name servers of both Pyros, each with both of its server types."""
+    systems = {}
+    for pyro, server_type in itertools.product(("Pyro4", "Pyro5"), peers.SERVER_TYPES):
+        server = peers.Pyro(bench.folder(), bench.options.python, pyro, server_type, is_durable)
+        systems[server.label] = bench.start(pyro.lower(), server, name_count)
+    return systems
+
+
 def lookups(options: Namespace, operation: str, clients: int) -> dict[str, Figures]:
     with Bench(options) as bench:
         systems = {
             "Hearth": bench.start("pyro4", nodes.Single(bench.folder())),
             initialised.NAME: bench.start("pyro4", _initialised(bench)),
-            "`pyro4-ns`": bench.start("pyro4", peers.Pyro4(bench.folder(), options.python, is_durable=False)),
+            **_start_pyros(bench, NAME_COUNT, is_durable=False),
         }
         if operation == "lookup":
             systems["TCP echo"] = System("echo", bench.enter_context(peers.Echo(bench.folder(), options.loadgen)))
@@ -37,12 +47,10 @@ def lookups(options: Namespace, operation: str, clients: int) -> dict[str, Figur
 
 def registrations(options: Namespace, clients: int) -> dict[str, Figures]:
     with Bench(options) as bench:
-        folder = bench.folder()
-        pyro4 = peers.Pyro4(folder, options.python, is_durable=True)
         systems = {
-            "Hearth": bench.start("pyro4", nodes.Single(folder), DURABLE_NAME_COUNT),
+            "Hearth": bench.start("pyro4", nodes.Single(bench.folder()), DURABLE_NAME_COUNT),
             initialised.NAME: bench.start("pyro4", _initialised(bench), DURABLE_NAME_COUNT),
-            "`pyro4-ns -s sql:`": bench.start("pyro4", pyro4, DURABLE_NAME_COUNT),
+            **_start_pyros(bench, DURABLE_NAME_COUNT, is_durable=True),
         }
         found = bench.compare(systems, "register", clients)
         return {name: {**found[name], **bench.count_flushes(system, clients)} for name, system in systems.items()}

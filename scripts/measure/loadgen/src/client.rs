@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::str::FromStr;
 
+use hearth_wire::Family;
 use tokio::net::TcpStream;
 
 use crate::echo::Echo;
@@ -13,7 +14,7 @@ use crate::{Result, names};
 
 #[derive(Clone, Copy)]
 enum Protocol {
-    Pyro4,
+    Pyro(Family),
     Etcd,
     ZooKeeper,
     Echo,
@@ -32,11 +33,12 @@ impl FromStr for Target {
 
     fn from_str(text: &str) -> std::result::Result<Self, Self::Err> {
         let (protocol, endpoints) = match text.split_once("://") {
-            Some(("pyro4", rest)) => (Protocol::Pyro4, rest),
+            Some(("pyro4", rest)) => (Protocol::Pyro(Family::Pyro4), rest),
+            Some(("pyro5", rest)) => (Protocol::Pyro(Family::Pyro5), rest),
             Some(("etcd", rest)) => (Protocol::Etcd, rest),
             Some(("zookeeper", rest)) => (Protocol::ZooKeeper, rest),
             Some(("echo", rest)) => (Protocol::Echo, rest),
-            _ => return Err("expected pyro4://, etcd://, zookeeper:// or echo://"),
+            _ => return Err("expected pyro4://, pyro5://, etcd://, zookeeper:// or echo://"),
         };
         let endpoints = endpoints.split(',').map(str::to_owned).collect();
         Ok(Self {
@@ -51,8 +53,8 @@ impl Target {
     pub async fn connect(&self, index: u64) -> Result<Client> {
         let endpoint = &self.endpoints[index as usize % self.endpoints.len()];
         Ok(match self.protocol {
-            Protocol::Pyro4 => Client::Pyro(Box::new(
-                Pyro::open(connect(endpoint).await?, endpoint).await?,
+            Protocol::Pyro(family) => Client::Pyro(Box::new(
+                Pyro::open(connect(endpoint).await?, endpoint, family).await?,
             )),
             Protocol::Etcd => Client::Etcd(Box::new(Etcd::connect(endpoint).await?)),
             Protocol::ZooKeeper => {

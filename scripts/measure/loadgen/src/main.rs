@@ -28,7 +28,7 @@ usage: hearth-loadgen fill     --target T --names N --clients N
        hearth-loadgen idle     --target T --clients N --pid PID
        hearth-loadgen echo     --listen HOST:PORT
 
-T is pyro4://, etcd://, zookeeper:// or echo://, followed by HOST:PORT,...
+T is pyro4://, pyro5://, etcd://, zookeeper:// or echo://, followed by HOST:PORT,...
 O is register, lookup, stale-lookup or connect-lookup.
 The result is one line of JSON. After an error there is no result, and the exit code is 1.";
 

@@ -1,4 +1,4 @@
-//! The calls of a Pyro4 client with serpent. They are written as text, as cheaply as the requests to the other systems.
+//! The calls of a Pyro client with serpent. They are written as text, as cheaply as the requests to the other systems.
 
 use std::ops::Range;
 
@@ -13,9 +13,9 @@ const START: &str = "# serpent utf-8 python3.2\n('Pyro.NameServer'";
 pub struct Pyro(Connection);
 
 impl Pyro {
-    pub async fn open(socket: TcpStream, endpoint: &str) -> Result<Self> {
+    pub async fn open(socket: TcpStream, endpoint: &str, family: Family) -> Result<Self> {
         let options = Options {
-            dialect: Dialect::new(Family::Pyro4, Serializer::Serpent),
+            dialect: Dialect::new(family, Serializer::Serpent),
             hmac_key: None,
             timeout: None,
         };
