@@ -10,8 +10,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::model::Name;
 
-/// Bytes after which [`NameSet::pack`] begins another set, so that one fits into a message between nodes.
-const LEN_MAX: usize = 512 << 10;
+/// Bytes after which [`NameSet::pack`] begins another set, so that a message between nodes with one is short.
+const LEN_MAX: usize = 256 << 10;
 
 /// A set of names. Clones are cheap.
 #[derive(Clone)]

@@ -34,11 +34,11 @@ const GAP_MAX: Duration = Duration::from_secs(1);
 const ATTEMPT_DURATION_MAX: Duration = Duration::from_secs(5);
 
 /// Maximum number of leases in one command that expires them.
-const EXPIRY_COUNT_MAX: usize = 2048;
+const EXPIRY_COUNT_MAX: usize = 256;
 
 /// Maximum number of names that one such command removes, unless a single lease has more. Renewals and reads wait while
 /// it is applied.
-const EXPIRY_NAME_COUNT_MAX: u64 = 1000;
+const EXPIRY_NAME_COUNT_MAX: u64 = 512;
 
 const NOT_LEADING: &str = "the leader has changed";
 

@@ -200,8 +200,12 @@ fn a_brief_list_gives_up_among_removed_names() {
             compacts: false,
             ..RocksOptions::default()
         };
-        let registry = fill(RocksStore::open(&Location::Memory, &options).unwrap());
-        empty(&registry, at_once);
+        let folder = tempfile::tempdir().unwrap();
+        let location = Location::Directory(folder.path().to_owned());
+        let open = || RocksStore::open(&location, &options).unwrap();
+        empty(&fill(open()), at_once);
+        // Until a restart, scans jump over hidden names.
+        let registry = Registry::new(Arc::new(open()));
         let briefly = |filter| registry.list_briefly(filter, Bounds::default()).unwrap();
         let filters = filters_of_the_rest();
         for filter in &filters {

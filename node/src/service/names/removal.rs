@@ -272,7 +272,9 @@ impl Service {
                         .await;
                     let sets = found.sets.as_deref().unwrap_or_default();
                     prepared = Some(self.prepare_removal(&found.prefixes, sets).await);
-                    deadline = self.deadline();
+                    // Names may have been created meanwhile, and a refusal would cost a large log entry.
+                    (known, deadline) = (Some(found), self.deadline());
+                    continue;
                 }
                 None => {}
             }

@@ -17,8 +17,8 @@ use crate::service::names::conditions;
 use crate::service::watch::timeline::Cutoff;
 use crate::service::{AuditRecord, Caller, Service, ServiceError};
 
-/// Number of names that are proposed together, within one call's timeout.
-const GROUP_COUNT_MAX: usize = 512;
+/// Number of names that are proposed together, within one call's timeout. Reads wait while they are applied.
+const GROUP_COUNT_MAX: usize = 256;
 
 /// The way out where the history has no exact answer.
 const SNAPSHOT: &str = "import the names from a snapshot (nsctl import --prefix PREFIX FILE)";
