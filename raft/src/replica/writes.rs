@@ -110,7 +110,7 @@ impl Replica {
 
     /// Applies commands as [`Self::write_all`] does, but none behind the first that is refused. Under the latest
     /// [rules](Self::rules) that takes no further log entries. Registrations tell their entries if `wants_entries`, with
-    /// the errors of [`Self::register`].
+    /// the errors of [`Self::register`]. Each log entry gets as much time as the first has until `deadline`.
     pub async fn write_until_refusal(
         &self,
         mut commands: Vec<Command>,

@@ -239,7 +239,9 @@ impl Writer {
         mut take: impl FnMut(Reply, &Receipt, u32) -> Result<(), WriteError>,
     ) -> Result<(), WriteError> {
         let mut commands = commands.into_iter().peekable();
+        let timeout = deadline.saturating_duration_since(Instant::now());
         while commands.peek().is_some() {
+            let deadline = Instant::now() + timeout;
             let may_follow = |group: &[Command]| match wishes.chains {
                 true => group.len() + 1 < ENTRY_COMMANDS_MAX,
                 false => !group.last().is_some_and(Command::may_be_refused),

@@ -137,8 +137,8 @@ struct Repetition {
     min: usize,
     max: usize,
     lazy: bool,
-    /// Register with the number of rounds so far. The next register holds the position at which the last round
-    /// began.
+    /// Register with the number of rounds so far. The next register holds the position at which the last optional
+    /// round began.
     count: usize,
     /// First instruction of the body; `exit` is the one behind its end.
     body: usize,
@@ -568,9 +568,9 @@ impl Run<'_> {
     fn round(&mut self, number: usize) -> Result<Progress, PatternError> {
         let repetition = self.program.repetitions[number];
         let count = self.memory.registers[repetition.count];
-        // A round that took no character would take none again.
+        // As in CPython, an optional round that took no character is the last, but all required ones are made.
         let stands = self.memory.registers[repetition.count + 1] == self.position;
-        if count < repetition.min && !stands {
+        if count < repetition.min {
             return self.enter(number);
         }
         if count >= repetition.max || stands {
@@ -589,9 +589,13 @@ impl Run<'_> {
     }
 
     fn enter(&mut self, number: usize) -> Result<Progress, PatternError> {
-        let Repetition { count, body, .. } = self.program.repetitions[number];
+        let Repetition {
+            count, body, min, ..
+        } = self.program.repetitions[number];
+        if self.memory.registers[count] >= min {
+            self.set(count + 1, self.position)?;
+        }
         self.set(count, self.memory.registers[count] + 1)?;
-        self.set(count + 1, self.position)?;
         Ok(Progress::To(body))
     }
 

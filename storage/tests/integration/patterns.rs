@@ -99,6 +99,20 @@ fn patterns_are_refused_and_matched_as_cpython_does() {
 }
 
 #[test]
+fn required_rounds_go_on_after_an_empty_one() {
+    for source in [
+        r"(?:^|a){2}b",
+        r"(?:a|^){2,}b",
+        r"(?:^|a){2}?b",
+        r"(?=.)(?:\b|a){2}b",
+    ] {
+        let pattern = Pattern::parse(source).unwrap();
+        let found = ["b", "ab", "aab", "cb"].map(|name| pattern.matches(name).unwrap());
+        assert_eq!(found, [true, true, true, false], "{source}");
+    }
+}
+
+#[test]
 fn a_small_z_ends_the_text_as_in_python_3_14() {
     for source in [r"lamp\z", r"(?m)lamp\z", r"(?=lamp\z)l"] {
         let pattern = Pattern::parse(source).unwrap();

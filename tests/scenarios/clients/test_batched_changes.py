@@ -5,6 +5,8 @@ import Pyro5.errors
 import Pyro5.nameserver
 import pytest
 
+from hearth.leases.lock_lease import new_lock_lease
+
 URI = "PYRO:obj@10.0.0.9:4000"
 
 
@@ -52,9 +54,8 @@ def test_changes_through_the_registry_take_one_round_and_tell_their_records(prox
     lease, spare = run(registry, ("grant_lease", 600), ("grant_lease", 600))
     old = registry.register("old", URI)
     since = registry.events()["revision"]
-    revoked, first, replaced, unique, removed, conflict = run(
+    first, replaced, unique, removed, conflict = run(
         registry,
-        ("revoke_lease", spare),
         ("register", "a", URI, ["t"], lease, "0.0"),
         ("register", "old", URI, None, None, old["revision"]),
         ("register_unique", "u.", URI, None, lease),
@@ -62,12 +63,15 @@ def test_changes_through_the_registry_take_one_round_and_tell_their_records(prox
         ("register", "b", URI, None, None, old["revision"]),
         ("register", "never", URI),
     )
-    assert (revoked, removed, replaced["created"]) == (0, 1, old["created"])
+    assert (removed, replaced["created"]) == (1, old["created"])
     assert conflict.startswith("conflict: ")
     assert int(first["token"]) < int(unique["token"])
     assert [{**it, "changed_at": 0} for it in registry.find()["names"]] == [
         {**it, "changed_at": 0} for it in (first, unique)
     ]
+    assert log_entries(registry, since) == 1
+    since = registry.events()["revision"]
+    assert run(registry, ("remove", "a"), ("revoke_lease", spare), ("revoke_lease", lease)) == [1, 0, 1]
     assert log_entries(registry, since) == 1
 
 
@@ -80,6 +84,18 @@ def test_a_leased_name_that_changes_again_in_its_batch_still_tells_its_token(pro
     )
     assert int(first["token"]) < int(second["token"]) < int(third["token"])
     assert (removed, count) == (1, 1)
+
+
+def test_a_lock_is_checked_after_the_removals_before_it(proxies):
+    _, registry = proxies
+    lease, lock = registry.grant_lease(600), registry.grant_lease(600, "lock", new_lock_lease("lock"))
+    registry.register("lock", URI, None, lock, "0.0")
+    taking = ("register", "lock", URI, None, lease, "0.0")
+    removed, conflict = run(registry, ("remove", "lock"), taking)
+    assert removed == 1 and conflict.startswith("conflict: ")
+    registry.register("lock", URI, None, lock, "0.0")
+    revoked, record = run(registry, ("revoke_lease", lock, True), taking)
+    assert (revoked, record["lease"]) == (1, lease)
 
 
 def test_a_wrong_argument_ends_a_batch_of_the_registry_where_it_stands(proxies):

@@ -50,7 +50,7 @@ impl Service {
                 Instant::now() + WRITE_TIMEOUT,
             );
             if self.replica.write(command, deadline).await.is_ok() {
-                tracing::info!(
+                tracing::info!(target: "hearth_node::notice",
                     "registry rules {RULES} are now in force; release 0.8.0 can no longer open this registry"
                 );
             }

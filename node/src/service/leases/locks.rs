@@ -127,6 +127,11 @@ impl Service {
         }
     }
 
+    /// Returns true if [`Self::check_lock`] may wait for a lock.
+    pub(in crate::service) fn lock_check_may_wait(&self, name: &str, uri: &str) -> bool {
+        uri.starts_with(NSCTL_URI) || !self.replica.leases_among(ids_of(name)).is_empty()
+    }
+
     /// Returns the first lease of the lock `name` in this node's own copy, apart from `own`.
     pub(super) fn other_lock_lease(&self, name: &str, own: LeaseId) -> Option<LeaseId> {
         let leases = self.replica.leases_among(ids_of(name));

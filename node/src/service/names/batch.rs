@@ -41,6 +41,8 @@ struct Batch<'a> {
     steps: VecDeque<Step>,
     /// The number of names that the group removes by prefix, pattern or lease.
     removed_count: usize,
+    /// True if the group may remove a name or a lease.
+    has_removal: bool,
     /// The names whose fencing tokens the group must tell. A name that changes again in the same entry leaves none.
     leased: BTreeSet<Name>,
 }
@@ -62,6 +64,7 @@ impl Service {
             commands: Vec::with_capacity(changes.len()),
             steps: VecDeque::with_capacity(changes.len()),
             removed_count: 0,
+            has_removal: false,
             leased: BTreeSet::new(),
         };
         for change in changes {
@@ -77,7 +80,8 @@ impl Service {
 impl Batch<'_> {
     async fn add(&mut self, change: Change) -> bool {
         let (service, caller) = (self.service, self.caller);
-        if self.may_change_leased(&change) && !self.propose().await {
+        let is_apart = self.may_change_leased(&change) || self.delays_lock_check(&change);
+        if is_apart && !self.propose().await {
             return false;
         }
         let audited = service.audited(caller, || change.deed());
@@ -87,6 +91,7 @@ impl Batch<'_> {
         };
         let plan = match service.plan(caller, change).await {
             Ok(Plan::Write(command, then)) => {
+                self.has_removal |= command.is_removal();
                 self.leased.extend(then.lease().and(name.clone()));
                 self.commands.push(command);
                 self.steps.push_back(Step {
@@ -111,6 +116,7 @@ impl Batch<'_> {
                 _ => None,
             };
             self.removed_count += count;
+            self.has_removal = true;
             self.commands.push(command);
             self.steps.push_back(Step {
                 then,
@@ -136,6 +142,14 @@ impl Batch<'_> {
             Change::GrantLease(..) => false,
             _ => !self.leased.is_empty(),
         }
+    }
+
+    /// Returns true for a registration whose check for locks must see what the group removes, or may hold the group up.
+    /// The checks of the group's own registrations would then be outdated.
+    fn delays_lock_check(&self, change: &Change) -> bool {
+        matches!(change, Change::Register(new) if new.lease.is_some()
+            && new.must_be_free()
+            && (self.has_removal || self.service.lock_check_may_wait(&new.name, &new.uri.text())))
     }
 
     /// Returns the command for a removal of several names, and their number. Returns `None` if it needs more than that, or
@@ -223,7 +237,7 @@ impl Batch<'_> {
         if needs_chain(&self.commands) {
             Box::pin(service.use_latest_rules()).await;
         }
-        (self.removed_count, self.leased) = (0, BTreeSet::new());
+        (self.removed_count, self.has_removal, self.leased) = (0, false, BTreeSet::new());
         while !self.steps.is_empty() {
             // The commands behind a refusal that is no failure are proposed again.
             let may_go_on =

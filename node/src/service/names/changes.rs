@@ -117,6 +117,11 @@ impl Registration {
         }
     }
 
+    /// Returns true if the name is registered only if it is absent.
+    pub(super) fn must_be_free(&self) -> bool {
+        self.if_taken == IfTaken::Refuse || self.condition == [Term::Absent]
+    }
+
     /// Turns the name into a new one that starts with it. The 64 random bits make a conflict all but impossible, and the
     /// condition makes it harmless.
     pub(crate) fn unique(mut self) -> Self {
@@ -308,6 +313,7 @@ impl Service {
         caller: &Caller,
         new: Registration,
     ) -> Result<Plan, ServiceError> {
+        let must_be_free = new.must_be_free();
         let (uri, text) = self.check_uri(new.uri)?;
         let (name, mut tags, if_taken) = (new.name, new.tags.unwrap_or_default(), new.if_taken);
         let owner = self.check_change(caller, &name)?;
@@ -325,7 +331,6 @@ impl Service {
         };
         // The first term that is not met is the refusal. A client that asks for a free name is told that it is taken, whoever
         // owns it.
-        let must_be_free = if_taken == IfTaken::Refuse || new.condition == [Term::Absent];
         if let Some(id) = lease.filter(|_| must_be_free) {
             match Box::pin(self.check_lock(&name, &uri, id)).await {
                 Err(ServiceError::Unmet(name)) if if_taken == IfTaken::Refuse => {
