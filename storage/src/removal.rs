@@ -168,7 +168,7 @@ pub(crate) fn has_prefix(name: impl AsRef<[u8]>, prefix: &str) -> bool {
     prefix.is_empty() || name.as_ref().starts_with(prefix.as_bytes())
 }
 
-/// Returns the prefix with which `name` begins, of some that [`minimal_prefixes`] has returned.
+/// Returns the prefix with which `name` begins, among sorted ones of which none covers another.
 pub fn covering<'a>(prefixes: &'a [impl AsRef<str>], name: &[u8]) -> Option<&'a str> {
     // A prefix of the name sorts at or before it. No prefix covers another, so only the last of those can be one.
     let end = prefixes.partition_point(|prefix| prefix.as_ref().as_bytes() <= name);
