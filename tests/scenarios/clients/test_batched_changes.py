@@ -49,6 +49,13 @@ def test_changes_of_all_kinds_take_one_round(proxies):
     assert log_entries(registry, since) == 1
 
 
+def test_a_batch_of_several_rounds_ends_at_its_first_failure(proxies):
+    ns, _ = proxies
+    results = run(ns, *[("register", f"n{0 if number == 600 else number}", URI, True) for number in range(1100)])
+    assert results == [None] * 600 + ["name already registered: n0"]
+    assert ns.count() == 601
+
+
 def test_changes_through_the_registry_take_one_round_and_tell_their_records(proxies):
     _, registry = proxies
     lease, spare = run(registry, ("grant_lease", 600), ("grant_lease", 600))

@@ -301,8 +301,7 @@ def by_hand(peer):
         [safely("b1"), safely("b2"), safely("b1"), safely("b3"), ("remove", ("svc.alpha",), {})],
         [ok, ("set_metadata", ("b1", ["x"]), {}), ("set_metadata", ("nope", ["x"]), {}), safely("b2")],
         [ok, ("remove", (), {"prefix": "b"}), safely("b1"), ("remove", (), {"prefix": "svc."}), safely("b1"), safely("b2")],
-        [ok, safely("c"), ("remove", (), {"regex": r".\d|svc.a"}), safely("b1"), ("remove", (), {"regex": "("}), safely("b2")],
-        [safely("b%d" % (number % 600)) for number in range(700)],
+        [ok, safely("c"), ("remove", (), {"regex": r"(.\d|svc.a.*)$"}), safely("b1"), ("remove", (), {"regex": "("}), safely("b2")],
         [ok, ("_private", (), {})],
         [],
     ):
