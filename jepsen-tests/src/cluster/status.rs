@@ -130,6 +130,16 @@ impl Cluster {
         })
     }
 
+    /// Starts the node at a place, and waits until it serves and reports a healthy cluster.
+    ///
+    /// # Errors
+    /// The node does not start, or one of the two waits exceeds `timeout`.
+    pub async fn bring_back(&mut self, number: u64, timeout: Duration) -> Result<()> {
+        self.node(number).start()?;
+        self.node(number).wait_until_it_serves(timeout).await?;
+        self.wait_until_healthy(number, timeout).await.map(drop)
+    }
+
     /// Waits until the node at a place reports that all members are reachable and ready.
     ///
     /// # Errors

@@ -86,16 +86,7 @@ async fn fail_midway(cluster: &Cluster) {
 
 async fn restart(cluster: &mut Cluster, number: u64) {
     cluster.kill(&[number]);
-    cluster.start(&[number]).unwrap();
-    cluster
-        .node(number)
-        .wait_until_it_serves(RECOVERY_TIMEOUT)
-        .await
-        .unwrap();
-    cluster
-        .wait_until_healthy(number, RECOVERY_TIMEOUT)
-        .await
-        .unwrap();
+    cluster.bring_back(number, RECOVERY_TIMEOUT).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

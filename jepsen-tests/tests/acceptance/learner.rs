@@ -161,16 +161,7 @@ async fn programs_beside_a_learner_outlive_every_server() {
         for program in &mut programs {
             program.goes_on(100).await;
         }
-        cluster.node(server).start().unwrap();
-        cluster
-            .node(server)
-            .wait_until_it_serves(RECOVERY_TIMEOUT)
-            .await
-            .unwrap();
-        cluster
-            .wait_until_healthy(server, RECOVERY_TIMEOUT)
-            .await
-            .unwrap();
+        cluster.bring_back(server, RECOVERY_TIMEOUT).await.unwrap();
     }
     for (program, family) in programs.iter_mut().zip(["Pyro4", "Pyro5"]) {
         program.goes_on(50).await;

@@ -36,16 +36,7 @@ async fn restart_all(cluster: &mut Cluster, rounds: u64, new: Option<&Settings>)
             if let Some(new) = new {
                 cluster.node(number).settings = new.clone();
             }
-            cluster.node(number).start().unwrap();
-            cluster
-                .node(number)
-                .wait_until_it_serves(RECOVERY_TIMEOUT)
-                .await
-                .unwrap();
-            cluster
-                .wait_until_healthy(number, RECOVERY_TIMEOUT)
-                .await
-                .unwrap();
+            cluster.bring_back(number, RECOVERY_TIMEOUT).await.unwrap();
         }
     }
     let end = recorder.now();
