@@ -6,6 +6,7 @@ use std::io::Write;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -620,6 +621,56 @@ fn short_lists_only(frame: &Frame, names: &[&str]) -> Reaction {
     let mut refused = reply(frame, MessageType::Result, &refusal);
     refused.flags.exception = true;
     Reaction::Send(refused)
+}
+
+/// Other clients wait behind the entries that are under way. Those of a batch that gets no answer stay so.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_has_one_round_under_way_and_begins_none_after_a_failure() {
+    #[derive(Default)]
+    struct Seen {
+        received: usize,
+        answered: usize,
+        most_under_way: usize,
+    }
+    let seen = Arc::new(Mutex::new(Seen::default()));
+    let shared = Arc::clone(&seen);
+    let script = move |frame: &Frame| {
+        if !frame.flags.batch {
+            return healthy(frame, &Value::None);
+        }
+        let count = String::from_utf8_lossy(&frame.payload)
+            .matches("PYRO:o@h:1")
+            .count();
+        let mut seen = shared.lock().expect("no panic");
+        seen.received += count;
+        seen.most_under_way = seen.most_under_way.max(seen.received - seen.answered);
+        if seen.answered > 3000 {
+            return Reaction::Close;
+        }
+        seen.answered += count;
+        let mut results = reply(
+            frame,
+            MessageType::Result,
+            &Value::List(vec![Value::None; count]),
+        );
+        results.flags.batch = true;
+        Reaction::Send(results)
+    };
+    let address = serve("127.0.0.1", script).await.to_string();
+    let line = |number| json_line(&format!("n{number}"), "PYRO:o@h:1", &[]) + "\n";
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = path(&folder, "lines");
+    fs::write(&file, String::from_iter((0..12_000).map(line))).expect("a file");
+    let finished = run(
+        &nsctl(),
+        &["--endpoints", &address, "import", &file],
+        &[],
+        "",
+    );
+    let seen = seen.lock().expect("no panic");
+    assert!(seen.answered > 3000, "{finished:?}");
+    assert!(seen.received > seen.answered, "{finished:?}");
+    assert!(seen.most_under_way <= 511, "{}", seen.most_under_way);
 }
 
 #[tokio::test]

@@ -16,14 +16,15 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use hearth_cli::{ClientError, IfTaken, NameServer, Record, Registry};
 use hearth_wire::{Exception, NamingErrorKind, Uri};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::tally::{Counts, Tally};
 use crate::nsctl::formats::entry::Entry;
 use crate::nsctl::patience::{Patience, may_pass};
 
-/// Maximum number of entries of one batch.
-const ENTRY_COUNT_MAX: usize = 512;
+/// Maximum number of entries in the batches of all connections together, because the other clients of the name server
+/// wait behind them. Hearth commits so many in one round. Large batches thus take turns, and small ones overlap.
+const ENTRY_COUNT_MAX: usize = 511;
 
 /// Maximum length of names, URIs and tags of one batch in bytes, unless a single entry is longer.
 const BATCH_LEN_MAX: usize = 1 << 20;
@@ -77,12 +78,29 @@ impl From<ClientError> for Ended {
 /// The URI and the tags of a registered name.
 type Present = (Option<Uri>, BTreeSet<String>);
 
+/// The state that the connections of an import share.
+#[derive(Clone)]
+pub(super) struct Shared {
+    /// True once a connection has ended the import.
+    stop: watch::Sender<bool>,
+    /// One permit for each entry that may be under way.
+    room: Arc<Semaphore>,
+}
+
+impl Default for Shared {
+    fn default() -> Self {
+        Self {
+            stop: watch::Sender::new(false),
+            room: Arc::new(Semaphore::new(ENTRY_COUNT_MAX)),
+        }
+    }
+}
+
 /// One connection with its entries.
 pub(super) struct Batches {
     target: NameServer,
     incoming: mpsc::Receiver<Entry>,
-    /// True once another connection has ended the import.
-    stop: watch::Receiver<bool>,
+    shared: Shared,
     rules: Rules,
     tally: Arc<Tally>,
     /// Entries that were received and not dealt with.
@@ -103,14 +121,14 @@ impl Batches {
     pub(super) fn new(
         target: NameServer,
         incoming: mpsc::Receiver<Entry>,
-        stop: watch::Receiver<bool>,
+        shared: Shared,
         rules: Rules,
         tally: Arc<Tally>,
     ) -> Self {
         Self {
             target,
             incoming,
-            stop,
+            shared,
             rules,
             tally,
             queue: VecDeque::new(),
@@ -124,16 +142,36 @@ impl Batches {
 
     /// Deals with all entries that arrive, until there are no more or the import is stopped.
     pub(super) async fn run(mut self) -> Result<(), Ended> {
-        self.prepare().await?;
-        while self.receive().await {
-            if self.expects_present || self.rules.is_dry_run {
-                self.compare().await?;
-            } else {
-                self.add().await?;
+        let (room, mut turn) = (Arc::clone(&self.shared.room), None);
+        let work = async {
+            self.prepare().await?;
+            while self.receive().await {
+                // In a dry run each free name ends a batch.
+                let is_single = self.rules.is_dry_run && !self.expects_present;
+                let count = fitting(&self.queue, if is_single { 1 } else { self.entry_count });
+                if turn.is_none() {
+                    turn = room.acquire_many(count as u32).await.ok();
+                }
+                if *self.shared.stop.borrow() {
+                    break;
+                }
+                if self.expects_present || self.rules.is_dry_run {
+                    self.compare(count).await?;
+                } else {
+                    self.add(count).await?;
+                }
+                self.pause().await?;
+                // It keeps its turn during a hindrance, or each of the others would meet that before one gives up.
+                turn.take_if(|_| self.waiting.is_none() || self.queue.is_empty());
             }
-            self.pause().await?;
+            Ok(())
+        };
+        let result = work.await;
+        if result.is_err() {
+            // The others finish their batches, so that every registration is counted, and begin no more.
+            self.shared.stop.send_replace(true);
         }
-        Ok(())
+        result
     }
 
     /// Keeps the name server from replacing unspecified hosts by the address of this machine.
@@ -178,15 +216,13 @@ impl Batches {
         }))
     }
 
-    /// Fills the queue. Returns false if there is nothing more to do.
+    /// Fills the queue. Returns false if it stays empty.
     async fn receive(&mut self) -> bool {
-        if *self.stop.borrow() {
-            return false;
-        }
         if self.queue.is_empty() {
+            let mut stop = self.shared.stop.subscribe();
             let next = tokio::select! {
                 next = self.incoming.recv() => next,
-                Ok(_) = self.stop.wait_for(|is_stopped| *is_stopped) => None,
+                Ok(_) = stop.wait_for(|is_stopped| *is_stopped) => None,
             };
             let Some(entry) = next else {
                 return false;
@@ -201,9 +237,8 @@ impl Batches {
         true
     }
 
-    /// Registers the next entries, up to the first one whose name is taken.
-    async fn add(&mut self) -> Result<(), Ended> {
-        let count = fitting(&self.queue, self.entry_count);
+    /// Registers the next `count` entries, up to the first one whose name is taken.
+    async fn add(&mut self, count: usize) -> Result<(), Ended> {
         let begin = Instant::now();
         let entries = self.queue.iter().take(count).map(pair);
         let results = self.target.register_all(entries, IfTaken::Refuse).await;
@@ -230,15 +265,8 @@ impl Batches {
         Ok(())
     }
 
-    /// Looks up the next entries, up to the first one whose name is free, and applies the rule for conflicts.
-    async fn compare(&mut self) -> Result<(), Ended> {
-        // In a dry run each free name ends a batch.
-        let count_max = if self.expects_present {
-            self.entry_count
-        } else {
-            1
-        };
-        let count = fitting(&self.queue, count_max);
+    /// Looks up the next `count` entries, up to the first one whose name is free, and applies the rule for conflicts.
+    async fn compare(&mut self, count: usize) -> Result<(), Ended> {
         let begin = Instant::now();
         let results = self.look_up(count).await;
         let Some(results) = self.judge(results, count, begin)? else {
@@ -320,7 +348,7 @@ impl Batches {
 
     /// Registers entries in place of those that the name server has.
     async fn replace(&mut self, mut entries: VecDeque<Entry>) -> Result<(), Ended> {
-        while !entries.is_empty() && !*self.stop.borrow() {
+        while !entries.is_empty() && !*self.shared.stop.borrow() {
             self.pause().await?;
             let count = fitting(&entries, self.entry_count);
             let begin = Instant::now();

@@ -5,10 +5,10 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use hearth_cli::{ClientError, Cluster, ConnectOptions, NameServer, Protocol};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use super::batches::{Batches, Ended, Rules};
+use super::batches::{Batches, Ended, Rules, Shared};
 use super::feed::Feed;
 use super::same_server;
 use super::source::{Content, Source};
@@ -27,8 +27,8 @@ const PYRO_CONNECTION_COUNT: u64 = 8;
 /// Number of entries for which one more connection is worth its handshake.
 const ENTRIES_PER_CONNECTION: u64 = 16;
 
-/// Maximum number of entries that keep their order. That takes a single connection, on which each name needs a commit
-/// of its own, and so several times as long.
+/// Maximum number of entries that keep their order. That takes a single connection, which is several times slower where
+/// taken and free names alternate.
 const ORDERED_COUNT_MAX: u64 = 10_000;
 
 /// Number of entries that wait for one connection.
@@ -70,13 +70,13 @@ pub(crate) async fn import(
         entry_count.filter(|_| prefix.is_none()),
         session.verbose || names_all,
     ));
-    let (stop, stopped) = watch::channel(false);
+    let shared = Shared::default();
     let mut connections = JoinSet::new();
     let mut senders = Vec::with_capacity(targets.len());
     for target in targets {
         let (sender, incoming) = mpsc::channel(WAITING_COUNT_MAX);
         senders.push(sender);
-        let batches = Batches::new(target, incoming, stopped.clone(), rules, tally.clone());
+        let batches = Batches::new(target, incoming, shared.clone(), rules, tally.clone());
         connections.spawn(batches.run());
     }
     let reading = read(
@@ -88,8 +88,6 @@ pub(crate) async fn import(
     let mut first_end = None;
     while let Some(joined) = connections.join_next().await {
         if let Err(ended) = joined.map_err(io::Error::from)? {
-            // The others finish their batches, so that every registration is counted.
-            stop.send_replace(true);
             first_end.get_or_insert(ended);
         }
     }
