@@ -45,6 +45,8 @@ struct Compiled {
     source: String,
     literal_prefix: String,
     is_prefix: bool,
+    /// The least number of characters of a match. Python, too, does not try a shorter name.
+    len_min: u64,
     program: Program,
     /// The pattern for the linear engine, and true if that matches no more than the original.
     linear_source: (String, bool),
@@ -90,6 +92,7 @@ impl Pattern {
             source: source.to_owned(),
             literal_prefix,
             is_prefix,
+            len_min: parsed.body.width.0,
             program: Program::new(&parsed.body, &parsed.referenced)?,
             linear_source: emit::emit(&parsed.body),
             linear: OnceLock::new(),
@@ -151,6 +154,7 @@ impl Search<'_> {
     /// [`PatternError::TooExpensive`] once the steps run out, and for every later call.
     pub fn matches(&mut self, name: &str) -> Result<bool, PatternError> {
         let Compiled {
+            len_min,
             program,
             linear_source: (source, is_exact),
             linear,
@@ -158,6 +162,9 @@ impl Search<'_> {
         } = self.pattern;
         loop {
             self.steps.take(1)?;
+            if (name.len() as u64) < *len_min {
+                return Ok(false);
+            }
             let owed = self.built.saturating_sub(FREE_BUILD_COST) + COMPILE_COST;
             let left = (owed * BACKTRACKING_SHARE).saturating_sub(self.backtracked);
             if left > 0 {
@@ -186,6 +193,11 @@ impl Search<'_> {
             }
         }
         program.matches(name, &mut self.memory, &mut self.steps)
+    }
+
+    /// Returns the steps that are left.
+    pub fn into_steps(self) -> Steps {
+        self.steps
     }
 }
 

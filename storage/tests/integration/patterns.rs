@@ -223,6 +223,15 @@ fn a_pattern_whose_automaton_is_costly_is_matched_by_backtracking() {
 }
 
 #[test]
+fn a_name_that_is_too_short_for_a_match_is_not_tried() {
+    let pattern = Pattern::parse(r"(?:.?){20}(.)\1{30}").unwrap();
+    let mut search = pattern.search(Steps::new(10));
+    assert_eq!(search.matches("a-name-of-thirty-characters..."), Ok(false));
+    let pattern = Pattern::parse(r"(ä)\1{30}").unwrap();
+    assert_eq!(pattern.matches(&"ä".repeat(31)), Ok(true));
+}
+
+#[test]
 fn all_names_of_a_call_share_one_budget() {
     for (source, name) in [
         // This one looks back; each name alone is cheap.

@@ -14,9 +14,6 @@ pub(crate) const INLINE_LEN_MAX: usize = 64 << 10;
 /// one with a pattern, would delay the other clients of that thread.
 const INLINE_ENTRY_COUNT_MAX: u64 = 100;
 
-/// Budget of steps for matching the name server's own name, in addition to the budget for all other names.
-const OWN_STEP_COUNT: u64 = 10_000_000;
-
 /// A result that may be shown, and is still to be made.
 #[derive(Debug)]
 pub(crate) struct Listing {
@@ -93,7 +90,8 @@ impl Listing {
         };
         match self.service.replica.list_briefly(filter, bounds)? {
             Some(Answer::Entries(entries)) => {
-                Ok(Some(self.many(filter, self.own(filter)?, entries)))
+                let own = self.own(filter, &mut Steps::default())?;
+                Ok(Some(self.many(filter, own, entries)))
             }
             None | Some(Answer::Refused(_)) => Ok(None),
             Some(other) => Err(ServiceError::unexpected(&other)),
@@ -128,12 +126,12 @@ impl Listing {
                 return Ok(Listed::One(entry));
             }
         };
-        let own = self.own(filter)?;
-        let bounds = Bounds {
+        let mut bounds = Bounds {
             len_max,
             is_given_up: &|| presence.is_gone(),
             ..Bounds::default()
         };
+        let own = self.own(filter, &mut bounds.steps)?;
         let entries = entries(&self.service.replica, filter, bounds)?;
         Ok(self.many(filter, own, entries))
     }
@@ -146,13 +144,22 @@ impl Listing {
         Listed::Many(own, entries)
     }
 
-    /// Returns the name server's own entry if `filter` selects it.
-    fn own(&self, filter: &Filter) -> Result<Option<(Name, Entry)>, ServiceError> {
+    /// Returns the name server's own entry if `filter` selects it. A pattern spends some of the `steps`.
+    fn own(
+        &self,
+        filter: &Filter,
+        steps: &mut Steps,
+    ) -> Result<Option<(Name, Entry)>, ServiceError> {
         let (name, entry) = &self.own;
         let is_selected = match filter {
             Filter::All => true,
             Filter::Prefix(prefixes) => prefixes.iter().any(|prefix| name.starts_with(prefix)),
-            Filter::Regex(pattern) => pattern.search(Steps::new(OWN_STEP_COUNT)).matches(name)?,
+            Filter::Regex(pattern) => {
+                let mut search = pattern.search(steps.clone());
+                let matches = search.matches(name)?;
+                *steps = search.into_steps();
+                matches
+            }
             Filter::TagsAll(tags) => tags.iter().all(|tag| entry.tags.contains(tag)),
             Filter::TagsAny(tags) => tags.iter().any(|tag| entry.tags.contains(tag)),
         };

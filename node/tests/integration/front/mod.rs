@@ -397,6 +397,15 @@ async fn lists_hold_the_own_entry_and_then_the_others_by_first_registration() {
     );
 }
 
+/// Python answers this in a fraction of a second.
+#[tokio::test]
+async fn the_servers_own_name_may_take_many_steps_of_a_pattern() {
+    let server = Server::start().await;
+    let mut client = server.client(Family::Pyro5, Serializer::Serpent).await;
+    let regex = vec![Value::None, r"(?:.?){20}(.)\1\1\1\1".into()];
+    assert_eq!(client.call("list", regex).await, Value::Dict(vec![]));
+}
+
 #[tokio::test]
 async fn names_and_tags_that_are_no_unicode_text_are_refused() {
     let server = Server::start().await;
