@@ -838,3 +838,18 @@ async fn the_place_of_a_command_is_known_only_if_it_is_in_one_log_entry() {
         assert!(fake.shared.counters.receipts.get((session, seq)).is_none());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_round_of_a_batch_has_the_whole_timeout() {
+    let (fake, writer) = ready().await;
+    let commands = Vec::from_iter((0..100).map(|number| register(&number.to_string())));
+    let wishes = Wishes {
+        chains: false,
+        entries: false,
+    };
+    let deadline = within(50);
+    let written = writer.write_until_refusal(commands, wishes, deadline, |_, _, _| Ok(()));
+    assert_eq!(written.await, Ok(()));
+    assert_eq!(fake.proposal_count(), 100);
+    assert!(Instant::now() > deadline);
+}

@@ -1,5 +1,7 @@
 """Batches of changes, and large removals, through the real Pyro5 and beside its own name server."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import Pyro5.api
 import Pyro5.errors
 import Pyro5.nameserver
@@ -133,3 +135,27 @@ def test_a_large_removal_leaves_what_pyro_leaves(proxies, removal):
     assert list(ns.list())[1:] == list(original.list())
     assert list(ns.yplookup(meta_any=["1", "2"])) == list(original.yplookup(meta_any=["1", "2"]))
     assert registry.revoke_lease(lease) == 0
+
+
+@pytest.mark.slow
+def test_a_large_removal_by_pattern_leaves_names_that_appear_between_its_own(proxies):
+    ns, _ = proxies
+    ns._pyroSerializer = "msgpack"
+    run(ns, *[("register", f"n.{number:05}", URI) for number in range(30_000)])
+
+    def remove():
+        with Pyro5.api.Proxy(ns._pyroUri) as other:
+            return other.remove(regex=r"n\.\d+$")
+
+    # Whenever the search runs, it finds a long run of matches, and the next of these names falls into that run.
+    kept = [f"n.{number:05}x" for number in range(29_999, 29_700, -1)]
+    with ThreadPoolExecutor() as pool:
+        removal = pool.submit(remove)
+        for name in kept:
+            ns.register(name, URI)
+    if removal.exception():
+        assert "registered continuously" in str(removal.exception())
+        assert remove() == 30_000
+    else:
+        assert removal.result() == 30_000
+    assert list(ns.list(prefix="n.")) == kept
