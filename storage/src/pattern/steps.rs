@@ -2,7 +2,7 @@
 
 use super::PatternError;
 
-/// Maximum number of steps of one call over all names that it tries: one to three seconds. A byte of a name takes one
+/// Maximum number of steps of one call over all names that it tries: about two seconds. A byte of a name takes one
 /// step where the automaton is already built; ten million names of fifty bytes take half of the budget.
 pub const STEP_COUNT_MAX: u64 = 1_000_000_000;
 
