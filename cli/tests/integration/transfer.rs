@@ -623,7 +623,7 @@ fn short_lists_only(frame: &Frame, names: &[&str]) -> Reaction {
     Reaction::Send(refused)
 }
 
-/// Other clients wait behind the entries that are under way. Those of a batch that gets no answer stay so.
+/// Other clients wait behind the entries that are under way. An entry that gets no answer counts as under way for good.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_has_one_round_under_way_and_begins_none_after_a_failure() {
     #[derive(Default)]

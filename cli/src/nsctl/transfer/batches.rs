@@ -142,6 +142,8 @@ impl Batches {
 
     /// Deals with all entries that arrive, until there are no more or the import is stopped.
     pub(super) async fn run(mut self) -> Result<(), Ended> {
+        // `turn` holds the permits of the current batch. It outlives `work`, so that after an error the import is stopped
+        // before another connection gets them.
         let (room, mut turn) = (Arc::clone(&self.shared.room), None);
         let work = async {
             self.prepare().await?;
@@ -161,7 +163,8 @@ impl Batches {
                     self.add(count).await?;
                 }
                 self.pause().await?;
-                // It keeps its turn during a hindrance, or each of the others would meet that before one gives up.
+                // A connection keeps its permits while it repeats a call. Otherwise, if the server cannot answer, all
+                // connections would wait for their timeouts one after the other before the first gives up.
                 turn.take_if(|_| self.waiting.is_none() || self.queue.is_empty());
             }
             Ok(())

@@ -27,8 +27,8 @@ const PYRO_CONNECTION_COUNT: u64 = 8;
 /// Number of entries for which one more connection is worth its handshake.
 const ENTRIES_PER_CONNECTION: u64 = 16;
 
-/// Maximum number of entries that keep their order. That takes a single connection, which is several times slower where
-/// taken and free names alternate.
+/// Maximum number of entries that keep their order. That takes a single connection, which needs a round trip each time
+/// that taken and free names alternate.
 const ORDERED_COUNT_MAX: u64 = 10_000;
 
 /// Number of entries that wait for one connection.
