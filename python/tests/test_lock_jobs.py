@@ -86,7 +86,7 @@ class Place:
         time.sleep(0.4)
         lines = (self.folder / "signals").read_text().splitlines()
         parent = int(Path(f"/proc/{self.pid}/stat").read_text().split()[3])
-        is_timeout = Path(f"/proc/{parent}/comm").read_text() == "timeout\n"
+        is_timeout = proc_file(parent, "comm") == b"timeout\n"
         return [line.split()[0] for line in (dict.fromkeys(lines) if is_timeout else lines)]
 
     def finish(self):
@@ -108,21 +108,21 @@ def both(hearth_ns, tmp_path):
             process.wait()
 
 
+def proc_file(pid, name):
+    """Returns a file of a process, or nothing if the process has gone. That can happen at any step of the reading."""
+    with contextlib.suppress(OSError):
+        return Path(f"/proc/{pid}/{name}").read_bytes()
+    return b""
+
+
 def tree(pid):
-    parents = {}
-    for stat in Path("/proc").glob("[0-9]*/stat"):
-        with contextlib.suppress(OSError):
-            parents[int(stat.parent.name)] = int(stat.read_bytes().rpartition(b") ")[2].split()[1])
+    # `Path.glob` would raise an error for a process that ends during the search.
+    stats = {int(it): proc_file(it, "stat") for it in os.listdir("/proc") if it.isdigit()}
+    parents = {it: int(stat.rpartition(b") ")[2].split()[1]) for it, stat in stats.items() if stat}
     found = [pid]
     for parent in found:
         found += [child for child in parents if parents[child] == parent]
     return found
-
-
-def command_line(pid):
-    with contextlib.suppress(OSError):
-        return Path(f"/proc/{pid}/cmdline").read_bytes()
-    return b""
 
 
 def as_service_manager(place, wrapper):
@@ -179,11 +179,11 @@ def test_no_process_outlives_a_lost_name(hearth_ns, tmp_path, job, fault):
         hearth.connect().remove("a")
     elif fault == "killed by its words":
         # As `pkill -9 -f` does.
-        for pid in [it for it in tree(wrapper.pid) if JOBS[job].encode() in command_line(it)]:
+        for pid in [it for it in tree(wrapper.pid) if JOBS[job].encode() in proc_file(it, "cmdline")]:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
     elif fault == "guard killed":
-        (guard,) = [it for it in tree(wrapper.pid)[1:3] if b"guard" in Path(f"/proc/{it}/cmdline").read_bytes()]
+        (guard,) = [it for it in tree(wrapper.pid)[1:3] if b"guard" in proc_file(it, "cmdline")]
         os.kill(guard, signal.SIGKILL)
     else:
         (os.kill if fault == "killed" else os.killpg)(wrapper.pid, signal.SIGKILL)
@@ -317,8 +317,7 @@ class Terminal:
         self.unread = self.unread[found.end() :]
         if pattern == "Stopped":
             # The shell knows only of the wrapper. Until the command has stopped too, it could read what is typed.
-            stats = [Path(f"/proc/{pid}/stat") for pid in tree(self.shell.pid)]
-            wait_until(lambda: any(" (sh) T " in stat.read_text() for stat in stats))
+            wait_until(lambda: any(b" (sh) T " in proc_file(pid, "stat") for pid in tree(self.shell.pid)))
         if pattern == INTERRUPTED and self.place.tool == "flock":
             # Unlike nsctl, flock dies before its command, which could still read what is typed.
             wait_until(lambda: not self.place.is_held())
@@ -365,11 +364,11 @@ def test_ctrl_c_ends_a_loop_also_if_the_end_of_the_command_is_seen_first(tmp_pat
         terminal = Terminal(place)
         try:
             terminal.type("bash loop\n")
-            guard = Path("/proc", terminal.expect(r"\d+(?= asks)"))
+            guard = terminal.expect(r"\d+(?= asks)")
             # nsctl cannot exit meanwhile: it waits for the node, and after that Ctrl-S blocks its warning.
             with hung(node):
                 terminal.type("\x13\n")
-                wait_until(lambda: not guard.exists())
+                wait_until(lambda: not proc_file(guard, "stat"))
                 terminal.type("\x03")
                 terminal.expect(r"\^C")
             assert terminal.expect(INTERRUPTED) == "ready> "
