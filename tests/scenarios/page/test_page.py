@@ -25,6 +25,8 @@ HOSTILE = {
     "'; rm -rf $HOME": ("'; rm -rf $HOME", "'; rm -rf $HOME"),
     "z" * 10_000: ("z" * 10_000, "zzz"),
 }
+# A node that is down does not answer, and one that is starting or has no majority answers with 503.
+OUTAGE_ERRORS = ["net::ERR_", "status of 503"]
 
 
 @pytest.fixture(scope="module")
@@ -244,7 +246,7 @@ def test_a_phone_needs_no_scrolling_sideways(visit, node):
 
 
 def test_a_lost_server_leaves_the_names_and_comes_back(visit, tmp_path):
-    visit.expected = ["net::ERR_"]
+    visit.expected = OUTAGE_ERRORS
     node = servers.Node(["-s", "rocksdb:" + str(tmp_path / "data")])
     try:
         node.wait_ready()
@@ -269,7 +271,7 @@ def test_a_lost_server_leaves_the_names_and_comes_back(visit, tmp_path):
 
 @pytest.mark.parametrize("protection", ["key", "rules"])
 def test_the_page_asks_for_the_token_and_works_with_it(visit, tmp_path: Path, protection: str) -> None:
-    visit.expected = ["status of 401", "status of 403", "net::ERR_"]
+    visit.expected = ["status of 401", "status of 403", *OUTAGE_ERRORS]
     token, file, rules = "0123456789abcdef c/\u20ac", tmp_path / "token", tmp_path / "rules"
     file.touch(0o600)
     file.write_text(token + "\n", encoding="utf-8")
@@ -314,7 +316,7 @@ def test_the_page_asks_for_the_token_and_works_with_it(visit, tmp_path: Path, pr
 
 
 def test_a_node_dies_and_comes_back_and_a_lost_majority_comes_first(visit, tmp_path):
-    visit.expected = ["status of 503", "net::ERR_"]
+    visit.expected = OUTAGE_ERRORS
     cluster = servers.start_cluster(str(tmp_path))
     try:
         for name in "camera.11", "camera.2":
